@@ -34,9 +34,8 @@ class Command(NamedTuple):
     # arguments.
     takes_command: bool = False
     # Returns whether to try this invocation with a blocking API client, which saves the time to import
-    # asyncio. If that client cannot handle it, the command starts over with the asyncio client. Despite the
-    # name, it is true not only for short reads such as `get pods`, but also for a non-interactive `exec`.
-    is_short_read: Callable[[Session], bool] | None = None
+    # asyncio. If that client cannot handle it, the command starts over with the asyncio client.
+    suits_blocking_client: Callable[[Session], bool] | None = None
     # Whether positional arguments are further values of -f, as in `apply web.yaml`.
     takes_files: bool = False
     # For a group whose command lines follow another program's syntax: rewrites the words after its name.

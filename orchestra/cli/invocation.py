@@ -45,16 +45,15 @@ class Invocation:
         return self.command.run_standalone is not None
 
     @property
-    def is_short_read(self) -> bool:
+    def suits_blocking_client(self) -> bool:
         """Whether to use `run_blocking`, as for `get pods`."""
         options = self.session.options
-        suits_blocking_client = self.command.is_short_read
         # With -v (verbosity) or --request-timeout, a command always runs on asyncio.
         return (
-            suits_blocking_client is not None
+            self.command.suits_blocking_client is not None
             and not options.v
             and not options.request_timeout
-            and suits_blocking_client(self.session)
+            and self.command.suits_blocking_client(self.session)
         )
 
     def run_standalone(self) -> int:

@@ -186,8 +186,7 @@ def _run_command_line(arguments: Sequence[str]) -> int:
 
 def _run_async_command(invocation: Invocation) -> int:
     """Runs a command that is a coroutine, as all but the standalone ones are. Returns the exit code."""
-    suits_blocking_client = invocation.is_short_read
-    code = invocation.run_blocking() if suits_blocking_client else None
+    code = invocation.run_blocking() if invocation.suits_blocking_client else None
     if code is not None:
         return code
     import asyncio

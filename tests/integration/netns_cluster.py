@@ -47,7 +47,7 @@ def run_in_process(*words: str) -> str:
     patience = () if "get" in words else (PATIENT_COMMAND,)
     line = parse_command_line([*patience, *words], out=out)
     assert isinstance(line, Invocation), f"not a valid command: {words}"
-    code = line.run_blocking() if line.is_short_read else None
+    code = line.run_blocking() if line.suits_blocking_client else None
     if code is None:
         code = asyncio.run(line.run())
     if code:

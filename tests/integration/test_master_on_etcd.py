@@ -66,11 +66,11 @@ async def test_masters_follow_definitions(objects: ObjectStore) -> None:
         live.status.CopyFrom(with_desired_status(live, lambda claim: False, 0).status)
 
     widget, lagging = definition().kind, ObjectStore(objects.store, clock=SystemClock())
-    following = asyncio.create_task(objects.defined.run())
+    following = asyncio.create_task(objects.crd_cache.run())
     try:
         name = (await objects.create(crd())).metadata.name
         await objects.mutate(CUSTOM_RESOURCE_DEFINITION, "", name, establish, subresource="status")
-        await lagging.defined.catch_up()
+        await lagging.crd_cache.catch_up()
         form = lagging.kinds.named("example.com/v1", "Widget")
         await until(lambda: widget in objects.kinds)
         await objects.delete(CUSTOM_RESOURCE_DEFINITION, "", name)

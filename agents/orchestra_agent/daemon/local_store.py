@@ -25,7 +25,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra_agent.daemon import secret_encryption
-from orchestra_agent.network.services.serialization import decode_places
+from orchestra_agent.network.services.serialization import decode_proxy_ports
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
 
 log = get_logger("agent.store")
@@ -120,7 +120,7 @@ def _validate(name: str, content: bytes) -> None:
 
         decode_assignments(content)
     elif name == _TAKEN_PORTS:
-        decode_places(content)
+        decode_proxy_ports(content)
     elif name == _ADDRESS:
         ipaddress.ip_address(content.decode())
 

@@ -216,7 +216,7 @@ class AgentParts:
             mount_namespace=runtime.mount_namespace,
             volume_views=KubeletViews(settings.data_dir, runtime.mount_namespace),
             network=self.network.pods,
-            loopback_addresses=self.fallback.places,
+            loopback_addresses=self.fallback.proxy_ports,
             write_service_names=self.fallback.write_names,
             keep_logs=self._keep_logs,
             log_archiver=lambda: self.kept_logs.actor,

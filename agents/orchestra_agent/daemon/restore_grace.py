@@ -3,8 +3,6 @@
 A restored store lists pods that ended long ago, and lacks the pods that serve now. Applying it at once would
 interrupt every Service. So the node keeps a Service's EndpointSlices from before the restore (the "old"
 slices) until the master sends a ready endpoint for that Service. The pods behind the old slices keep running.
-
-Despite its name, a `ServiceKey` also identifies EndpointSlices here.
 """
 
 import asyncio
@@ -17,7 +15,7 @@ from orchestra.objects.pods.fencing import is_fenced
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import core, discovery
-from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey, SliceKey
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
@@ -33,7 +31,7 @@ def _ready_endpoints(endpoint_slice: discovery.EndpointSlice) -> list[discovery.
     return [each for each in endpoint_slice.endpoints if is_ready(each)]
 
 
-def _slice_key(endpoint_slice: discovery.EndpointSlice) -> ServiceKey:
+def _slice_key(endpoint_slice: discovery.EndpointSlice) -> SliceKey:
     return endpoint_slice.metadata.namespace, endpoint_slice.metadata.name
 
 
@@ -49,9 +47,9 @@ class RestoreGracePeriod:
         # The time of the restore, by the event loop's clock.
         self._restored_at = -math.inf
         self._has_begun = asyncio.Event()
-        # The Services that still use their old slices: the Service's key -> a slice's key -> the new slice
-        # that the master has sent, and that the catalog has not been given yet.
-        self._withheld: dict[ServiceKey, dict[ServiceKey, discovery.EndpointSlice]] = {}
+        # The Services that still use their old slices, each with the new slices that the master has sent,
+        # and that the catalog has not been given yet.
+        self._withheld: dict[ServiceKey, dict[SliceKey, discovery.EndpointSlice]] = {}
         # The uids of the pods behind the old slices, or their IP addresses if a slice has no uids.
         self._serving: set[str] = set()
         # By uid: pods that keep running although the master does not list them.
@@ -79,7 +77,7 @@ class RestoreGracePeriod:
                     self._serving.update([each.targetRef.uid] if each.targetRef.uid else each.addresses)
                 self._withheld[key] = {}
 
-    def kept_slices(self) -> set[ServiceKey]:
+    def kept_slices(self) -> set[SliceKey]:
         """Returns the keys of the old slices, which the catalog keeps even if the master omits them."""
         return {
             _slice_key(endpoint_slice)
@@ -100,7 +98,7 @@ class RestoreGracePeriod:
         if _ready_endpoints(endpoint_slice):
             self._release(service)
 
-    def remove_slice(self, key: ServiceKey) -> None:
+    def remove_slice(self, key: SliceKey) -> None:
         """Passes the removal of a slice to the catalog, unless it is an old slice that is still in use."""
         for slices in self._withheld.values():
             slices.pop(key, None)

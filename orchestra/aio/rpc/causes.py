@@ -21,7 +21,7 @@ UNREACHABLE: Final = "cannot connect"
 # TLS failures. UNTRUSTED is followed by the reason, in parentheses.
 UNTRUSTED: Final = "its certificate is not trusted"
 WRONG_HOSTNAME: Final = "its certificate is for another address"
-NO_CERTIFICATE: Final = "it requires a client certificate that it trusts"
+CLIENT_CERTIFICATE_REFUSED: Final = "it requires a client certificate that it trusts"
 NO_TLS: Final = "it does not speak TLS"
 # This message is for a server's log. Here "it" is a client that has rejected the server's certificate.
 SERVER_NOT_TRUSTED: Final = "it does not trust this server"
@@ -35,7 +35,7 @@ _WRONG_CLUSTER_ADVICE: Final = (
 
 def advice(cause: str) -> str:
     """Returns a TLS failure's message, followed by advice on how to fix it. Returns "" for other causes."""
-    if cause.startswith((UNTRUSTED, NO_CERTIFICATE, SERVER_NOT_TRUSTED)):
+    if cause.startswith((UNTRUSTED, CLIENT_CERTIFICATE_REFUSED, SERVER_NOT_TRUSTED)):
         return f"{cause}; {_WRONG_CLUSTER_ADVICE}"
     if cause.startswith(NO_TLS):
         # An "open" cluster runs without TLS and authentication.

@@ -118,7 +118,7 @@ class CustomRepresentation(ObjectRepresentation):
         # As in Kubernetes, a namespace on a cluster-scoped object is dropped. Helm charts often set one.
         obj.metadata.namespace = self.effective_namespace(obj.metadata.namespace)
         clear_zeros(obj.metadata)
-        self.version.adopt(obj)
+        self.version.set_type_fields(obj)
         return obj
 
     def _refuse_unknown(self, content: dict[str, Any], name: str) -> None:

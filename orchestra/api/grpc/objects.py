@@ -78,7 +78,7 @@ class ObjectsService:
     async def Kinds(self, request: api.KindsRequest, context: Context) -> api.KindsResponse:
         # Wait until the kinds of all CustomResourceDefinitions are known, even of those that were just
         # written through another master.
-        await self._objects.defined.catch_up()
+        await self._objects.crd_cache.catch_up()
         served = await served_kinds(self._objects.kinds, request)
         page, token = page_of(served.kinds, request)
         return api.KindsResponse(kinds=page, continue_token=token)

@@ -59,7 +59,7 @@ async def representation_for(objects: ObjectStore, method: str, request: Any) ->
         if checked_request is request:
             return CustomRepresentation(objects, checked_version, request)
     # The CustomResourceDefinition may have just been created through another master.
-    await objects.defined.catch_up()
+    await objects.crd_cache.catch_up()
     version = _custom_version(objects.kinds, request)
     if version is None:
         raise _no_such_kind(objects.kinds, request)

@@ -155,7 +155,7 @@ def _check_custom_schema(
     unknown field.
     """
     original_content = obj.content
-    obj = version.adopt(obj)
+    obj = version.set_type_fields(obj)
     problems = version.normalize(obj)
     if problems:
         # Undo `normalize`: this server's cached schema may be outdated, and would then drop valid fields.

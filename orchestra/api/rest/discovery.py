@@ -61,7 +61,7 @@ class _Discovery:
 
     def __init__(self, routes: Routes) -> None:
         self._routes = routes
-        self._crds = routes.defined
+        self._crds = routes.crd_cache
         # (`routes.kinds.version`, the result of `_groups()` at that time).
         self._cached_groups: tuple[int, Groups] = -1, {}
 

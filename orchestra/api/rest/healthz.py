@@ -93,7 +93,7 @@ class Probes:
         self._pending: dict[_Dependency, Callable[[], Awaitable[object]]] = {
             "leader": self._read_permanent_namespaces,
             "admission": objects.review_dispatcher.configurations.refresh,
-            "definitions": routes.defined.catch_up,
+            "definitions": routes.crd_cache.catch_up,
             "api services": routes.aggregator.services,
         }
         self._pending_reason = ""

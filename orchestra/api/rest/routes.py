@@ -47,7 +47,7 @@ class Routes:
     def __init__(self, objects: ObjectStore, watches: Watches, aggregator: Aggregator) -> None:
         self.aggregator = aggregator
         self.kinds = objects.kinds
-        self.defined = objects.defined
+        self.crd_cache = objects.crd_cache
         self._reading = ReadHandlers(objects)
         self._writing = WriteHandlers(objects)
         self._watching = WatchHandler(watches, objects.clock)
@@ -132,7 +132,7 @@ class Routes:
         try:
             return await write(call)
         except (BadRequest, Invalid):
-            await self.defined.catch_up()
+            await self.crd_cache.catch_up()
             target = call.target
             route = self.find(target.group, target.version, target.plural, target.subresource)
             # `call.resource` is the Resource of the failed attempt. If the new route has the same one, the

@@ -207,7 +207,7 @@ class RestApi:
         elif not is_served_locally and target.plural and "." in target.group:
             # The group may be a custom one, whose CustomResourceDefinition another master has just
             # established. So wait until this master's cache of definitions is up to date, and look again.
-            definitions = self._routes.defined
+            definitions = self._routes.crd_cache
             await definitions.catch_up()
             handler, is_stream = self._find_handler(call)
 

@@ -17,7 +17,7 @@ from orchestra.cli.flags import (
     VALIDATE,
     Flag,
 )
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.create_access import ACCESS_COMMANDS
@@ -38,7 +38,7 @@ async def _create_from_files(session: Session) -> int:
 async def _create_deployment(session: Session) -> int:
     options = session.options
     changes = ChangePrinter(session)
-    name = generated.one_name(session.arguments, subcommand="deployment")
+    name = from_flags.one_name(session.arguments, subcommand="deployment")
     command = session.trailing_arguments or []
     if not options.image and not command:
         raise UsageError("nothing to run: give a command after --, or --image")
@@ -46,15 +46,15 @@ async def _create_deployment(session: Session) -> int:
         raise UsageError("cannot specify multiple --image options and command")
     if options.replicas < 0:
         raise UsageError("--replicas must be 0 or more")
-    port = generated.parse_port_number(options.port) if options.port else 0
+    port = from_flags.parse_port_number(options.port) if options.port else 0
     # Unlike Kubernetes, Orchestra allows a container without an image. It runs an executable on the node.
     containers = [
-        generated.container(
-            generated.container_name_for_image(image) or name, image=image, command=command, port=port
+        from_flags.container(
+            from_flags.container_name_for_image(image) or name, image=image, command=command, port=port
         )
         for image in options.image
-    ] or [generated.container(name, command=command, port=port)]
-    await changes.create(generated.deployment(name, containers, options.replicas))
+    ] or [from_flags.container(name, command=command, port=port)]
+    await changes.create(from_flags.deployment(name, containers, options.replicas))
     changes.finish()
     return 0
 
@@ -62,7 +62,7 @@ async def _create_deployment(session: Session) -> int:
 async def _create_namespace(session: Session) -> int:
     changes = ChangePrinter(session)
     namespace = core.Namespace()
-    namespace.metadata.name = generated.one_name(session.arguments, subcommand="namespace")
+    namespace.metadata.name = from_flags.one_name(session.arguments, subcommand="namespace")
     await changes.create(namespace)
     changes.finish()
     return 0
@@ -72,7 +72,7 @@ async def _create_priority_class(session: Session) -> int:
     changes = ChangePrinter(session)
     options = session.options
     priority_class = scheduling.PriorityClass(value=options.value)
-    priority_class.metadata.name = generated.one_name(session.arguments, subcommand="priorityclass")
+    priority_class.metadata.name = from_flags.one_name(session.arguments, subcommand="priorityclass")
     if options.global_default:
         priority_class.globalDefault = True
     if options.description:

@@ -12,7 +12,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.generated import parse_key_values
+from orchestra.cli.resources.from_flags import parse_key_values
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,

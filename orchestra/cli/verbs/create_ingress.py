@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects.network.exposing import paths_of
@@ -22,7 +22,7 @@ def _parse_backend(text: str) -> networking.IngressBackend:
     backend = networking.IngressBackend()
     backend.service.name, port = text.split(":")
     if port.isdecimal():
-        backend.service.port.number = generated.parse_port_number(port)
+        backend.service.port.number = from_flags.parse_port_number(port)
     else:
         backend.service.port.name = port
     return backend
@@ -64,9 +64,9 @@ def build_ingress(name: str, rules: Sequence[str], default_backend: str = "") ->
 async def _create_ingress(session: Session) -> int:
     options = session.options
     printer = ChangePrinter(session)
-    name = generated.one_name(session.arguments, subcommand="ingress")
+    name = from_flags.one_name(session.arguments, subcommand="ingress")
     ingress = build_ingress(name, options.rule, options.default_backend)
-    ingress.metadata.annotations.update(generated.parse_annotations(options.annotation))
+    ingress.metadata.annotations.update(from_flags.parse_annotations(options.annotation))
     if class_name := getattr(options, "class"):
         ingress.spec.ingressClassName = class_name
     await printer.create(ingress)

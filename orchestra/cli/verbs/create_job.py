@@ -7,7 +7,7 @@ the node. So --image is optional.
 from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import CRON_JOB, kind_named
@@ -24,7 +24,7 @@ def _job_spec_from_flags(session: Session, name: str, restart_policy: str) -> ba
     spec.template.spec.restartPolicy = restart_policy
     # The container is named after the job. Unlike a job's name, a container's cannot contain dots.
     spec.template.spec.containers.append(
-        generated.container(name.replace(".", "-"), image=image, command=command)
+        from_flags.container(name.replace(".", "-"), image=image, command=command)
     )
     return spec
 
@@ -43,7 +43,7 @@ async def _job_from_cron_job(session: Session, name: str, source: str) -> batch.
 
 async def _create_job(session: Session) -> int:
     changes = ChangePrinter(session)
-    name = generated.one_name(session.arguments, subcommand="job")
+    name = from_flags.one_name(session.arguments, subcommand="job")
     if source := getattr(session.options, "from"):
         job = await _job_from_cron_job(session, name, source)
     else:
@@ -58,7 +58,7 @@ async def _create_cron_job(session: Session) -> int:
     changes = ChangePrinter(session)
     options = session.options
     cron_job = batch.CronJob()
-    cron_job.metadata.name = generated.one_name(session.arguments, subcommand="cronjob")
+    cron_job.metadata.name = from_flags.one_name(session.arguments, subcommand="cronjob")
     if not options.schedule:
         raise UsageError("--schedule is required, such as --schedule='30 2 * * *'")
     if options.restart not in ("OnFailure", "Never"):

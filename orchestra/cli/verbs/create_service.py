@@ -9,7 +9,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, SHOW_MANAGED_FIELDS, VALIDATE, Flag
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.generated import parse_port_number
+from orchestra.cli.resources.from_flags import parse_port_number
 from orchestra.cli.session import Session
 from orchestra.objects import intstr
 from orchestra.pb import core

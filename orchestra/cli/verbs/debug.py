@@ -11,7 +11,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
 from orchestra.cli.pods.attaching import attach_when_running
 from orchestra.cli.pods.pod_arguments import pod_named
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.arguments import select
 from orchestra.cli.session import Session
 from orchestra.objects.codec import to_json
@@ -34,8 +34,8 @@ def _container_from_flags(session: Session, name: str) -> core.Container:
     """
     options = session.options
     command = session.trailing_arguments or ([] if options.image else [_SHELL])
-    container = generated.container(
-        name, image=options.image, command=command, env=generated.parse_environment(options.env)
+    container = from_flags.container(
+        name, image=options.image, command=command, env=from_flags.parse_environment(options.env)
     )
     if options.stdin:
         container.stdin = True
@@ -101,7 +101,7 @@ async def _create_node_debug_pod(session: Session, node: str) -> tuple[core.Pod,
     container = _container_from_flags(session, name)
     container.volumeMounts.add(name="host-root", mountPath="/host")
     pod_name = f"node-debugger-{node}-{_random_suffix()}"
-    pod = generated.pod(pod_name, session.namespace, container, labels={}, restart_policy="Never")
+    pod = from_flags.pod(pod_name, session.namespace, container, labels={}, restart_policy="Never")
     pod.spec.nodeName = node
     pod.spec.hostNetwork = pod.spec.hostPID = pod.spec.hostIPC = True
     pod.spec.tolerations.add(operator="Exists")

@@ -110,7 +110,7 @@ async def _add_prefix_matches(session: Session, selection: Selection, found: Fou
     return result
 
 
-def _is_short_read(session: Session) -> bool:
+def _suits_blocking_client(session: Session) -> bool:
     """Whether the arguments name a single object, so that all requests come before the first output.
 
     With several objects, the command could not start again after some of them were printed.
@@ -172,6 +172,6 @@ COMMANDS = (
         orchestra describe po web
         """,
         _describe,
-        is_short_read=_is_short_read,
+        suits_blocking_client=_suits_blocking_client,
     ),
 )

@@ -99,6 +99,6 @@ COMMANDS = (
         orchestra events --types=Warning -A -w
         """,
         _events,
-        is_short_read=lambda session: not session.options.watch,
+        suits_blocking_client=lambda session: not session.options.watch,
     ),
 )

@@ -88,6 +88,6 @@ COMMANDS = (
         """,
         _exec,
         takes_command=True,
-        is_short_read=_can_run_without_event_loop,
+        suits_blocking_client=_can_run_without_event_loop,
     ),
 )

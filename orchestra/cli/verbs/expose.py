@@ -23,7 +23,7 @@ from orchestra.cli.flags import (
 from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import find
-from orchestra.cli.resources.generated import parse_key_values, parse_port_number
+from orchestra.cli.resources.from_flags import parse_key_values, parse_port_number
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.objects import intstr

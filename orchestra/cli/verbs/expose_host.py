@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.generated import parse_port_number
+from orchestra.cli.resources.from_flags import parse_port_number
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import wait_and_advise
 from orchestra.objects import intstr

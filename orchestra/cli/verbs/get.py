@@ -158,7 +158,7 @@ async def _get(session: Session) -> int:
     return 0
 
 
-def _is_short_read(session: Session) -> bool:
+def _suits_blocking_client(session: Session) -> bool:
     """Whether the command makes so few requests that it can run without asyncio, which is slow to import."""
     options = session.options
     streams = options.watch or options.watch_only or options.raw
@@ -319,6 +319,6 @@ COMMANDS = (
         orchestra get --raw /api/v1/namespaces/default/services/web:80/proxy/healthz
         """,
         _get,
-        is_short_read=_is_short_read,
+        suits_blocking_client=_suits_blocking_client,
     ),
 )

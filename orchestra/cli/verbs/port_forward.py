@@ -16,7 +16,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import Flag
 from orchestra.cli.pods.pod_arguments import object_named, pod_named
-from orchestra.cli.resources.generated import parse_port_number
+from orchestra.cli.resources.from_flags import parse_port_number
 from orchestra.cli.session import Session
 from orchestra.client.proxy_target import keep_awake
 from orchestra.client.waiting.watches import watch_object_until

@@ -12,7 +12,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import DRY_RUN, FIELD_MANAGER, OUTPUT, QUIET, SHOW_MANAGED_FIELDS, Flag
 from orchestra.cli.pods.attaching import attach_when_running
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
@@ -35,21 +35,21 @@ async def _run(session: Session) -> int:
         raise UsageError("nothing to run: give a command after --, or --image")
     # Without an image there is no entrypoint that could take arguments.
     as_command = options.command or not options.image
-    new_pod = generated.pod(
+    new_pod = from_flags.pod(
         name,
         session.namespace,
-        generated.container(
+        from_flags.container(
             name,
             image=options.image,
             command=words if as_command else (),
             args=() if as_command else words,
-            env=generated.parse_environment(options.env),
-            port=generated.parse_port_number(options.port) if options.port else 0,
+            env=from_flags.parse_environment(options.env),
+            port=from_flags.parse_port_number(options.port) if options.port else 0,
         ),
-        labels=generated.parse_key_values(options.labels, what="label"),
+        labels=from_flags.parse_key_values(options.labels, what="label"),
         restart_policy=options.restart,
     )
-    new_pod.metadata.annotations.update(generated.parse_annotations(options.annotations))
+    new_pod.metadata.annotations.update(from_flags.parse_annotations(options.annotations))
     attaches = options.attach or options.stdin
     if options.rm and not attaches:
         raise UsageError("--rm should only be used for attached containers")

@@ -7,7 +7,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.names import object_name
-from orchestra.cli.resources.generated import parse_key_values
+from orchestra.cli.resources.from_flags import parse_key_values
 from orchestra.cli.resources.set_commands import (
     CONTAINERS,
     FLAGS,

@@ -12,7 +12,7 @@ from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.resources.arguments import select
-from orchestra.cli.resources.generated import parse_environment
+from orchestra.cli.resources.from_flags import parse_environment
 from orchestra.cli.resources.set_commands import (
     CONTAINERS,
     FLAGS,

@@ -137,7 +137,7 @@ async def _mark_pods_not_ready(objects: ObjectStore, informers: Informers) -> No
         changed.set()
 
     # The "slices" in the method's name are time slices, not EndpointSlices: other tasks can run meanwhile.
-    unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_in_slices(slice_changed)
+    unsubscribe = await informers.of(ENDPOINT_SLICE).subscribe_time_sliced(slice_changed)
     try:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_ENDPOINT_SLICES_TIMEOUT_SECONDS):

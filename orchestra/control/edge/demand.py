@@ -84,7 +84,7 @@ class EdgeDemand:
         """Waits until the informers have every kind and every object that an earlier leader has seen."""
         while True:
             try:
-                await self._objects.defined.catch_up()
+                await self._objects.crd_cache.catch_up()
                 for cache in tuple(self._caches.values()):
                     await cache.wait_revision(self._objects.store.revision)
             except (Unavailable, DeadlineExceeded) as error:
@@ -100,7 +100,7 @@ class EdgeDemand:
             kind.resource
             for kind, cache in self._caches.items()
             if len(cache)
-            or (kind.resource == _GATEWAY_CLASSES and not self._objects.defined.is_bundled(kind))
+            or (kind.resource == _GATEWAY_CLASSES and not self._objects.crd_cache.is_bundled(kind))
         }
         if self._has_seen_dns_zone:
             present.add(_DNS_ZONES)

@@ -161,7 +161,7 @@ class ClusterIndex:
         self.changed = asyncio.Event()
         # Increases with each change of a Node or, despite the name, of a PersistentVolume. The publisher
         # then recomputes what depends on all of them, such as the cluster's total capacity.
-        self.machines_version = 0
+        self.nodes_and_volumes_version = 0
         self._rows: dict[Key, PodRow] = {}
         self._unreachable: frozenset[ObjectName] = frozenset()
         # A heap of (wall time in ns, pod) for the pods whose health changes with time. Items may be stale.
@@ -185,7 +185,7 @@ class ClusterIndex:
         for kind, handler in handlers.items():
             await self.informers.of(kind).synced.wait()
             stack.callback(
-                await self.informers.of(kind).subscribe_in_slices(partial(self._dispatch, handler))
+                await self.informers.of(kind).subscribe_time_sliced(partial(self._dispatch, handler))
             )
 
     def clear(self) -> None:
@@ -290,7 +290,7 @@ class ClusterIndex:
 
     def _node_changed(self, node: core.Node, old: object, new: object) -> None:
         self.nodes.touch(ObjectName.of(node))
-        self.machines_version += 1
+        self.nodes_and_volumes_version += 1
 
     def _claim_changed(self, claim: ApiObject, old: object, new: object) -> None:
         self.claims.touch(ObjectName.of(claim))
@@ -298,7 +298,7 @@ class ClusterIndex:
     def _volume_changed(self, volume: storage.PersistentVolume, old: object, new: object) -> None:
         claim = volume.spec.claimRef
         self.claims.touch(ObjectName(claim.namespace, claim.name, kinds.PERSISTENT_VOLUME_CLAIM.kind))
-        self.machines_version += 1
+        self.nodes_and_volumes_version += 1
 
     def _service_or_ingress_changed(self, obj: ApiObject, old: object, new: object) -> None:
         self.invalidate_addresses(obj.metadata.namespace)

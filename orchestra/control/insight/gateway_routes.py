@@ -127,7 +127,7 @@ class GatewayRoutes:
         self._changed("")
         for kind, cache in caches.items():
             handler = self._route_changed if kind == HTTP_ROUTE else partial(self._owner_changed, kind)
-            await cache.subscribe_in_slices(handler)
+            await cache.subscribe_time_sliced(handler)
         self.synced.set()
         # Keeps the subscriptions until this task is cancelled.
         await asyncio.Event().wait()

@@ -5,7 +5,7 @@ the caller has already received.
 
 The overview has a summary and three lists: nodes, applications and volume claims. A "window" is the requested
 page of a list. The summary's problems come from BAD items, from the findings of masters, nodes and volumes,
-and from the periodic checks of sites (Ingresses, Gateways, routes and Services).
+and from the periodic checks of Ingresses, Gateways, routes and Services.
 """
 
 import time
@@ -31,7 +31,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.route_checks.monitor import SiteProblem
+    from orchestra.control.insight.route_checks.monitor import RouteProblem
     from orchestra.control.insight.route_rates import RouteRates
 
 T = TypeVar("T")
@@ -53,8 +53,8 @@ _SHOWN_KINDS: Final[tuple[Kind, ...]] = (
     kinds.PERSISTENT_VOLUME,
     *WORKLOADS,
 )
-# The (API group, resource) of each kind of site.
-_SITE_RESOURCES: Final = {
+# The (API group, resource) of each kind that a RouteProblem can be about.
+_ROUTE_CHECK_RESOURCES: Final = {
     kinds.SERVICE.kind: (kinds.SERVICE.group, kinds.SERVICE.plural),
     kinds.INGRESS.kind: (kinds.INGRESS.group, kinds.INGRESS.plural),
     **{
@@ -62,7 +62,7 @@ _SITE_RESOURCES: Final = {
         for kind in ("Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute")
     },
 }
-# A site's problem may quote objects of these kinds as its cause, so the caller's access to them is checked.
+# A RouteProblem may quote objects of these kinds as its cause, so the caller's access to them is checked.
 _CAUSE_KINDS: Final[tuple[Kind, ...]] = kinds.EVENT, kinds.ENDPOINT_SLICE, kinds.NETWORK_POLICY
 
 
@@ -87,7 +87,7 @@ async def overview(
     routing = Attributes("list", GATEWAYS, "gateways"), Attributes("list", GATEWAYS, "httproutes", namespace)
     sees_gateways = all([await permissions.has(each) for each in routing])
     resources = (
-        *_SITE_RESOURCES.values(),
+        *_ROUTE_CHECK_RESOURCES.values(),
         # A route's problem may quote its ListenerSet.
         (GATEWAYS, "listenersets"),
         *((kind.group, kind.plural) for kind in (*listable, *_CAUSE_KINDS) if kind.namespaced),
@@ -124,7 +124,7 @@ def all_problems(publisher: OverviewPublisher) -> Sequence[pb.Problem]:
         sees_masters=True,
         sees_gateways=True,
         hidden=[],
-        granted={*resources, *_SITE_RESOURCES.values(), (GATEWAYS, "listenersets")},
+        granted={*resources, *_ROUTE_CHECK_RESOURCES.values(), (GATEWAYS, "listenersets")},
     )
     return viewer._summarize().problems
 
@@ -184,7 +184,7 @@ class _Viewer:
     listable: the kinds that the caller may list in the namespace.
     hidden: the resources that the caller may not list, for the summary.
     granted: the (API group, resource) pairs that the caller may list in the namespace, among those that the
-        problems of sites can mention.
+        route problems can mention.
     """
 
     def __init__(
@@ -281,7 +281,7 @@ class _Viewer:
             update.now = publisher.now
             # A load is the resource usage of a node. The load without a key is that of all nodes together.
             if kinds.NODE in self._listable:
-                total_allocatable = publisher.machines.allocatable
+                total_allocatable = publisher.node_and_volume_findings.allocatable
                 update.loads.add(used=publisher.used, allocatable=total_allocatable)
             for name in self._nodes.names:
                 update.loads.add(
@@ -313,7 +313,7 @@ class _Viewer:
         """Whether the caller may list a route, which is named as KIND/NAMESPACE/NAME."""
         kind, _, key = route.partition("/")
         is_in_scope = self._namespace in ("", key.partition("/")[0])
-        return is_in_scope and _SITE_RESOURCES.get(kind) in self._granted
+        return is_in_scope and _ROUTE_CHECK_RESOURCES.get(kind) in self._granted
 
     def _summarize(self) -> pb.Summary:
         publisher = self._publisher
@@ -338,35 +338,39 @@ class _Viewer:
             if publisher.backup_time is not None:
                 summary.backup_time = publisher.backup_time
         limit = self._problems_max or PROBLEMS_DEFAULT
-        visible = {kind for kind, resource in _SITE_RESOURCES.items() if resource in self._granted}
-        sites = [it for it in publisher.site_problems.get(self._namespace, ()) if it.subject.kind in visible]
-        summary.bad_sites = sum(each.observation.state == pb.BAD for each in sites)
-        explained = {name for each in sites for name in each.applications if self._sees_application(name)}
-        for each in sites:
+        visible = {kind for kind, resource in _ROUTE_CHECK_RESOURCES.items() if resource in self._granted}
+        route_problems = [
+            it for it in publisher.route_problems.get(self._namespace, ()) if it.subject.kind in visible
+        ]
+        summary.bad_sites = sum(each.observation.state == pb.BAD for each in route_problems)
+        explained = {
+            name for each in route_problems for name in each.applications if self._sees_application(name)
+        }
+        for each in route_problems:
             if each.observation.state == pb.BAD and explained.isdisjoint(each.applications):
                 summary.bad_routes[each.subject.kind] += 1
-        problems = [*self._problems(summary, explained), *map(self._site_problem, sites[:limit])]
-        summary.more_problems += len(sites[limit:]) + len(problems[limit:])
+        problems = [*self._problems(summary, explained), *map(self._route_problem, route_problems[:limit])]
+        summary.more_problems += len(route_problems[limit:]) + len(problems[limit:])
         summary.problems.extend(sorted(problems, key=lambda problem: problem.state != pb.BAD)[:limit])
         for problem in summary.problems:
             problem.id = problem.id or _default_id(problem)
         return summary
 
-    def _site_problem(self, site: "SiteProblem") -> pb.Problem:
-        """Converts a site's problem, without the details that the caller may not read."""
+    def _route_problem(self, problem: "RouteProblem") -> pb.Problem:
+        """Converts a route problem, without the details that the caller may not read."""
 
         def is_granted(need: Attributes) -> bool:
             return (need.group, need.resource) in self._granted and self._namespace in ("", need.namespace)
 
-        seen = site.observation.redacted(is_granted)
+        seen = problem.observation.redacted(is_granted)
         remedy = f"{seen.advice.removesuffix('.')}: `{seen.command}`." if seen.command else seen.advice
         return pb.Problem(
             state=seen.state,
             text=seen.text,
             remedy=remedy,
-            subject=site.subject.ref,
-            id=site.id,
-            is_quiet=site.is_quiet,
+            subject=problem.subject.ref,
+            id=problem.id,
+            is_quiet=problem.is_quiet,
         )
 
     def _first(self, items: Sequence[T], summary: pb.Summary) -> Sequence[T]:
@@ -396,7 +400,7 @@ class _Viewer:
         if kinds.NODE in self._listable:
             yield from self._problems_of_entries(index.nodes, lambda name: True, summary)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
-            node_findings = publisher.machines.of_nodes
+            node_findings = publisher.node_and_volume_findings.of_nodes
             yield from (
                 _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
             )
@@ -404,7 +408,7 @@ class _Viewer:
             yield from map(_problem_of_finding, publisher.disk_findings)
         yield from self._problems_of_entries(index.applications, needs_own_problem, summary)
         if kinds.PERSISTENT_VOLUME in self._listable:
-            volume_findings = self._first(publisher.machines.of_volumes, summary)
+            volume_findings = self._first(publisher.node_and_volume_findings.of_volumes, summary)
             yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
 
     def _problems_of_entries(

@@ -7,8 +7,8 @@ The publisher works only while there are viewers. It publishes:
 
 - the ClusterIndex;
 - the state of the masters, and the nodes' resource usage;
-- the doctor's findings for masters and for "machines", which here means Nodes and PersistentVolumes;
-- the problems of sites: Ingresses, Gateways, Gateway API routes and Services;
+- the doctor's findings for masters, Nodes and PersistentVolumes;
+- the problems of Ingresses, Gateways, Gateway API routes and Services;
 - the rates of the requests that the proxies serve.
 """
 
@@ -39,7 +39,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
-    from orchestra.control.insight.route_checks.monitor import SiteMonitor, SiteProblem
+    from orchestra.control.insight.route_checks.monitor import RouteCheckMonitor, RouteProblem
     from orchestra.control.insight.route_rates import RouteRates
 
 # How often the nodes' resource usage is published.
@@ -57,12 +57,12 @@ _BURST_SECONDS: Final = 5.0
 # The index is kept for this long after the last viewer has left, so that reloading the page is cheap.
 _LINGER_SECONDS: Final = 60.0
 # With more Nodes and PersistentVolumes than this, their findings are computed in a thread.
-_FEW_MACHINES: Final = 200
-_MACHINE_KINDS: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
+_FEW_NODES_AND_VOLUMES: Final = 200
+_NODE_AND_VOLUME_KINDS: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
 
 
 @dataclass(frozen=True, slots=True)
-class MachineFindings:
+class NodeAndVolumeFindings:
     """The findings for nodes and volumes, and the total allocatable resources of the ready nodes."""
 
     of_nodes: Sequence[Finding] = ()
@@ -70,15 +70,17 @@ class MachineFindings:
     allocatable: pb.Amounts | None = None
 
 
-def _machine_findings(
+def _find_node_and_volume_faults(
     nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]
-) -> MachineFindings:
+) -> NodeAndVolumeFindings:
     amounts = [allocatable_of(node) for node in nodes if is_ready(node)]
     total = {
         field: sum(getattr(each, field) for each in amounts) for field in ("cores", "memory_bytes", "pods")
     }
     by_name = sorted(nodes, key=lambda node: node.metadata.name)
-    return MachineFindings(list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total))
+    return NodeAndVolumeFindings(
+        list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total)
+    )
 
 
 class OverviewPublisher:
@@ -89,10 +91,10 @@ class OverviewPublisher:
         self._clock = objects.clock
         self._sources = sources
         self._hub = sources.hub
-        self._sites: SiteMonitor | None = None
+        self._route_monitor: RouteCheckMonitor | None = None
         self._masters = masters
         self.index = ClusterIndex(self._hub.informers, self._clock)
-        self.machines = MachineFindings()
+        self.node_and_volume_findings = NodeAndVolumeFindings()
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
         self.actor_findings: Sequence[Finding] = ()
@@ -125,7 +127,7 @@ class OverviewPublisher:
         # Whether the current index has been filled and published at least once.
         self._is_current = False
         self._has_ended = False
-        # The index's `machines_version` from which `machines` was computed.
+        # The index's `nodes_and_volumes_version` from which `node_and_volume_findings` was computed.
         self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
@@ -136,8 +138,8 @@ class OverviewPublisher:
         self._viewers += 1
         self._has_viewer.set()
         try:
-            # Check the sites again now, so that the first state reflects what the caller has just written.
-            await (await self._site_monitor()).catch_up()
+            # Check the routes again now, so that the first state reflects what the caller has just written.
+            await (await self._ensure_route_monitor()).catch_up()
             # The index sets this event at each change. Setting it here forces a publication.
             self.index.changed.set()
             awaited = self._next
@@ -161,7 +163,7 @@ class OverviewPublisher:
                         await self._follow_gateways(tasks)
                         await self.index.follow(stack)
                         tasks.start("findings", self._update_findings_in_background)
-                        tasks.start("sites", self._check_sites)
+                        tasks.start("sites", self._check_routes)
                         tasks.start("traffic", self._poll_route_rates)
                         tasks.start("mesh", self._poll_mesh)
                         await self._publish_changes()
@@ -184,26 +186,26 @@ class OverviewPublisher:
         tasks.start("gateways", routes.run)
         await routes.synced.wait()
 
-    async def _check_sites(self) -> None:
-        await (await self._site_monitor()).run(is_watched=lambda: self._viewers > 0)
+    async def _check_routes(self) -> None:
+        await (await self._ensure_route_monitor()).run(is_watched=lambda: self._viewers > 0)
 
-    async def _site_monitor(self) -> "SiteMonitor":
-        """Returns the monitor that checks the sites for problems, and creates it at first use."""
+    async def _ensure_route_monitor(self) -> "RouteCheckMonitor":
+        """Returns the monitor that checks routes and Services for problems, and creates it at first use."""
         await import_in_thread("orchestra.control.insight.route_checks.monitor")
-        from orchestra.control.insight.route_checks.monitor import SiteMonitor
+        from orchestra.control.insight.route_checks.monitor import RouteCheckMonitor
 
-        if self._sites is None:
-            self._sites = SiteMonitor(self._sources, self._clock)
-        return self._sites
+        if self._route_monitor is None:
+            self._route_monitor = RouteCheckMonitor(self._sources, self._clock)
+        return self._route_monitor
 
     @property
-    def site_problems(self) -> "Mapping[str, Sequence[SiteProblem]]":
-        """The problems of sites by namespace. The key "" has those of all namespaces together."""
-        return {} if self._sites is None else self._sites.problems
+    def route_problems(self) -> "Mapping[str, Sequence[RouteProblem]]":
+        """The route problems by namespace. The key "" has those of all namespaces together."""
+        return {} if self._route_monitor is None else self._route_monitor.problems
 
     def _drop_state(self) -> None:
-        """Drops the index and the site monitor, to free their memory."""
-        self._sites = None
+        """Drops the index and the route monitor, to free their memory."""
+        self._route_monitor = None
         self.route_rates = None
         self.mesh_findings = ()
         self.index.clear()
@@ -225,13 +227,13 @@ class OverviewPublisher:
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
             wanted_at = loop.time() if self._viewers else wanted_at
             began = time.thread_time()
-            if self._sites is not None:
-                self.index.set_unreachable(self._sites.unreachable)
+            if self._route_monitor is not None:
+                self.index.set_unreachable(self._route_monitor.unreachable)
             has_changed = await self.index.refresh()
             # The first pass is long, and is not charged to the CPU budget.
             if self._is_current:
                 self.spent_seconds += time.thread_time() - began
-            if not (self._is_current and self._has_many_machines):
+            if not (self._is_current and self._has_many_nodes_and_volumes):
                 await self._update_findings()
             if loop.time() >= ticked_at + _TICK_SECONDS:
                 ticked_at = loop.time()
@@ -265,29 +267,33 @@ class OverviewPublisher:
     @property
     def _state_besides_index(self) -> tuple[object, ...]:
         return (
-            self.machines,
+            self.node_and_volume_findings,
             self.masters,
             self.master_findings,
             self.actor_findings,
             self.mesh_findings,
             self.backup_time,
             self.backup_problems,
-            self.site_problems,
+            self.route_problems,
             self.route_rates,
         )
 
     @property
-    def _has_many_machines(self) -> bool:
-        return sum(len(self._hub.informers.of(kind)) for kind in _MACHINE_KINDS) > _FEW_MACHINES
+    def _has_many_nodes_and_volumes(self) -> bool:
+        return (
+            sum(len(self._hub.informers.of(kind)) for kind in _NODE_AND_VOLUME_KINDS) > _FEW_NODES_AND_VOLUMES
+        )
 
     async def _update_findings(self) -> None:
         """Recomputes the findings for nodes and volumes, if any of them has changed."""
-        version = self.index.machines_version
+        version = self.index.nodes_and_volumes_version
         if self._findings_version != version:
             nodes = self._hub.informers.of(kinds.NODE).list()
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
-            self.machines = await compute_in_thread_if(
-                self._has_many_machines, lambda: _machine_findings(nodes, volumes), queue_name="insight"
+            self.node_and_volume_findings = await compute_in_thread_if(
+                self._has_many_nodes_and_volumes,
+                lambda: _find_node_and_volume_faults(nodes, volumes),
+                queue_name="insight",
             )
             self._findings_version = version
 
@@ -296,7 +302,7 @@ class OverviewPublisher:
         loop = asyncio.get_running_loop()
         while True:
             began = loop.time()
-            if self._is_current and self._has_many_machines:
+            if self._is_current and self._has_many_nodes_and_volumes:
                 await self._update_findings()
             await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _WAIT_FACTOR))
 

@@ -175,14 +175,14 @@ class ClusterModel:
         pod_shape = shape_of(pod, self._selections.first_of(pod))
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
-            pod_shape = replace(pod_shape, volume_nodes=tuple(needs.nodes))
+            pod_shape = replace(pod_shape, claim_constraints=tuple(needs.nodes))
         if self.devices is None or not pod.spec.resourceClaims or needs.obstacle:
             return pod_shape, needs.obstacle
         of_devices = self.devices.needs(self.cycle, pod, pod_shape)
         if of_devices.is_partial:
             # A node that was not searched may fit, so that ordering another would be a waste.
             return pod_shape, "the search for its devices takes too long"
-        return replace(pod_shape, volume_nodes=(*needs.nodes, *of_devices.nodes)), of_devices.obstacle
+        return replace(pod_shape, claim_constraints=(*needs.nodes, *of_devices.nodes)), of_devices.obstacle
 
     def choose(self, pod: core.Pod) -> str | None:
         """Returns the node that the scheduler would choose for a pod, or None."""

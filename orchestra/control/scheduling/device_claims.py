@@ -140,8 +140,8 @@ class DeviceClaims:
             await synced.wait()
         classes.subscribe(self._handler_for(inventory.set_class))
         rules.subscribe(self._handler_for(inventory.set_rule))
-        await slices.subscribe_in_slices(self._handler_for(inventory.set_slice))
-        await self._claims.subscribe_in_slices(self._claim_changed)
+        await slices.subscribe_time_sliced(self._handler_for(inventory.set_slice))
+        await self._claims.subscribe_time_sliced(self._claim_changed)
         self._pods.subscribe(self._pod_changed, replays=False)
 
     async def catch_up(self, revision: int) -> None:

@@ -85,14 +85,14 @@ class Placer:
         if device_claims is not None and pod.spec.resourceClaims and not needs.obstacle:
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
                 devices = device_claims.needs(
-                    pod, replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+                    pod, replace(shape, claim_constraints=tuple(needs.nodes), policy=policy)
                 )
             needs.obstacle = devices.obstacle
             needs.nodes += devices.nodes
         if not needs.obstacle:
             constrained = shape
             if needs.nodes or policy:
-                constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+                constrained = replace(shape, claim_constraints=tuple(needs.nodes), policy=policy)
             # The node of an earlier attempt is kept if it fits, because volumes may be provisioned there.
             previous = view.nodes.get(previous_name or needs.selected_node)
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):
@@ -114,7 +114,7 @@ class Placer:
                 else:
                     rejected_shape = constrained
         elif needs.exclusive_users:
-            constrained = replace(shape, volume_nodes=tuple(needs.nodes), policy=policy)
+            constrained = replace(shape, claim_constraints=tuple(needs.nodes), policy=policy)
             preemption = self._preemptor.plan_for_claim(cache, pod, constrained, needs.exclusive_users)
             node = preemption.node if preemption else None
         cache.previous_nodes.pop(uid, None)

@@ -369,11 +369,11 @@ class Scheduler(Actor):
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
         # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes
-        # (`volume_nodes`), NetworkPolicies (`policy`) or preemption. A pod that depends on those is instead
+        # (`claim_constraints`), NetworkPolicies (`policy`) or preemption. Such a pod is instead
         # retried by `queue.retry_unschedulable`, after every change that might help.
         is_retried_by_cache = (
             rejected_shape is not None
-            and not rejected_shape.volume_nodes
+            and not rejected_shape.claim_constraints
             and not rejected_shape.policy
             and not self._preemptor.may_preempt(pod)
         )

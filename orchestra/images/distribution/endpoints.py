@@ -44,9 +44,9 @@ class RegistryEndpoint:
     headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     # Whether the server is in the cluster. Requests then use no proxy, and short timeouts.
     in_cluster: bool = False
-    # If the server is a mirror, the registry that it mirrors, such as docker.io (not a Kubernetes namespace).
+    # If the server is a mirror, the registry that it mirrors, such as docker.io.
     # It is sent as the query parameter `ns`.
-    namespace: str = ""
+    mirrored_registry: str = ""
     # The path of a Unix socket to connect to instead of the URL's host.
     socket: str = ""
     # Whether the client follows redirects.

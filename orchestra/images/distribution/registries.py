@@ -98,7 +98,9 @@ class Registries:
             raise FormatError(f"configs: {host}: tls: {error}") from None
         tls = Tls(authorities, certificate, key)
         # Requests to a mirror name the mirrored registry in the query parameter `ns`, as containerd's do.
-        return RegistryEndpoint(url, config.login, tls, config.verifies_tls, namespace=mirrored_registry)
+        return RegistryEndpoint(
+            url, config.login, tls, config.verifies_tls, mirrored_registry=mirrored_registry
+        )
 
 
 def load_registries(path: Path) -> Registries:

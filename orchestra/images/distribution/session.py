@@ -67,7 +67,7 @@ class RegistrySession:
     def url(self, path: str) -> URL:
         """Returns the URL of a path below the root of the API."""
         url = self._root / path
-        return url.with_query(ns=self.endpoint.namespace) if self.endpoint.namespace else url
+        return url.with_query(ns=self.endpoint.mirrored_registry) if self.endpoint.mirrored_registry else url
 
     @contextlib.asynccontextmanager
     async def request(

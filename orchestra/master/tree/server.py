@@ -27,7 +27,7 @@ def start_access_actors(parts: MasterParts) -> None:
 def start_api_actors(parts: MasterParts) -> None:
     """Starts what the API depends on, before it listens."""
     parts.supervisor.start("ranges", parts.network.follow)
-    parts.supervisor.start("definitions", parts.objects.defined.run)
+    parts.supervisor.start("definitions", parts.objects.crd_cache.run)
 
 
 async def start_member_actors(parts: MasterParts) -> None:

@@ -136,7 +136,7 @@ class CustomVersion(Resource, CustomVersionForm):
 
         return Columns(self.spec.additionalPrinterColumns)
 
-    def adopt(self, obj: Any) -> Any:
+    def set_type_fields(self, obj: Any) -> Any:
         """Fills in a CustomObject's apiVersion, kind, plural and scope, and returns the same object."""
         obj.apiVersion = self.api_version
         obj.kind = self.kind
@@ -145,8 +145,8 @@ class CustomVersion(Resource, CustomVersionForm):
         return obj
 
     def to_stored(self, obj: Any) -> Any:
-        """Fills in the object's type fields (see `adopt`). It does not convert to the storage version."""
-        return self.adopt(obj)
+        """Fills in the object's type fields. It does not convert to the storage version."""
+        return self.set_type_fields(obj)
 
     def replicas(self, obj: custom.CustomObject) -> int:
         if self.scale is None:
@@ -194,7 +194,7 @@ class CustomVersion(Resource, CustomVersionForm):
         if obj.schemaHash == self.schema_hash and obj.kind == self.kind:
             return obj
         normalized = copy_of(obj)
-        self.adopt(normalized)
+        self.set_type_fields(normalized)
         content = content_of(obj)
         self.schema.normalize_stored(content)
         normalized.content = encoded_content(content)
@@ -209,7 +209,7 @@ class CustomVersion(Resource, CustomVersionForm):
             obj.content = encoded_content(content)
             # Defaults may still be missing, and 0 marks the object as not normalized.
             obj.schemaHash = 0 if self.schema.has_defaults else self.schema_hash
-        self.adopt(obj)
+        self.set_type_fields(obj)
         return obj
 
     def can_serve_unchanged(self, encoded: bytes) -> bool:

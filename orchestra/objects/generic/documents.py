@@ -43,4 +43,4 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     # empty list from a missing one, so `with_explicit_reset` replaces the first by the second.
     decoded = decode(form.message, with_explicit_reset(body), strict=strict)
     clear_zeros(decoded.message)
-    return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)
+    return Decoded(form.to_stored(form.set_type_fields(decoded.message)), decoded.problems)

@@ -125,12 +125,11 @@ class Resource:
         """
         return False
 
-    def adopt(self, obj: ObjectT) -> ObjectT:
+    def set_type_fields(self, obj: ObjectT) -> ObjectT:
         """Fills in the type information of a freshly decoded object, in place, and returns the object.
 
-        This has nothing to do with owner references. For a built-in kind the protobuf class tells the type,
-        so nothing is done. All custom kinds share one class, so their forms set its fields `apiVersion`,
-        `kind`, `plural` and `namespaced`.
+        For a built-in kind the protobuf class tells the type, so nothing is done. All custom kinds share one
+        class, so their forms set its fields `apiVersion`, `kind`, `plural` and `namespaced`.
         """
         return obj
 

@@ -174,7 +174,7 @@ class Informer(ObjectCache[ObjectT_co]):
 
         return unsubscribe
 
-    async def subscribe_in_slices(self, handler: Handler[ObjectT_co]) -> Callable[[], None]:
+    async def subscribe_time_sliced(self, handler: Handler[ObjectT_co]) -> Callable[[], None]:
         """Like `subscribe`, but yields to the event loop while it replays the cache, which may be large.
 
         Returns after the replay.

@@ -1,7 +1,7 @@
 """The watches of the store: delivers each change of a key to the watches whose range contains it.
 
-The "hub" here is the `WatchHub`, which has all watches. `machine` is the `WatchSource` that holds the
-history: the store's state machine, or a buffer of an external etcd's recent changes.
+The history comes from a `WatchSource`: the store's state machine, or a buffer of an external etcd's recent
+changes.
 
 A watch is a position in the history, not a queue, so slow readers use no extra memory. A write costs one
 dictionary lookup for its key and one for each distinct length of the watched prefixes, however many watches
@@ -137,9 +137,9 @@ class HistoryWatch:
             raise StoreUnavailable(self._failure)
         if not self._pending:
             return self._future_bookmark()
-        machine = self._hub.machine
-        if self._next < machine.compact_revision:
-            raise Compacted(machine.compact_revision)
+        source = self._hub.source
+        if self._next < source.compact_revision:
+            raise Compacted(source.compact_revision)
         batch, next_revision = self._hub.batch(self._next, self.key, self.range_end, self.prev_kv)
         self._pending = self._behind = next_revision is not None
         self._progress_requested = False
@@ -236,12 +236,12 @@ class HistoryWatch:
 class WatchHub:
     """All watches on one history. `advance` wakes those that match newly applied events."""
 
-    def __init__(self, machine: WatchSource) -> None:
-        self.machine = machine
-        # The revision up to which watches were notified; the machine may be ahead until `advance`.
-        self.revision = machine.revision
+    def __init__(self, source: WatchSource) -> None:
+        self.source = source
+        # The revision up to which watches were notified; the source may be ahead until `advance`.
+        self.revision = source.revision
         # The revision at which idle watches were last checked for a bookmark.
-        self._bookmarked = machine.revision
+        self._bookmarked = source.revision
         self._failure: str | None = None
         # Results of `batch` by its arguments, shared by watches with the same range and position. They are
         # valid while the history's revision is `_batches_revision`.
@@ -287,17 +287,17 @@ class WatchHub:
 
         Until the next write, calls with the same arguments return the same batch from a cache.
         """
-        machine = self.machine
-        if self._batches_revision != machine.revision or len(self._batches) >= CACHED_BATCHES_MAX:
+        source = self.source
+        if self._batches_revision != source.revision or len(self._batches) >= CACHED_BATCHES_MAX:
             self._batches.clear()
-            self._batches_revision = machine.revision
+            self._batches_revision = source.revision
         cache_key = (start, key, range_end, prev_kv)
         result = self._batches.get(cache_key)
         if result is None:
-            events, next_revision = machine.events_since(start, key, range_end, BATCH_EVENTS)
+            events, next_revision = source.events_since(start, key, range_end, BATCH_EVENTS)
             if not prev_kv:
                 events = [event if event.prev_kv is None else Event(event.type, event.kv) for event in events]
-            revision = machine.revision if next_revision is None else next_revision - 1
+            revision = source.revision if next_revision is None else next_revision - 1
             result = WatchBatch(revision, events), next_revision
             if len(events) <= CACHED_BATCH_EVENTS_MAX:
                 self._batches[cache_key] = result
@@ -323,12 +323,12 @@ class WatchHub:
 
     def advance(self) -> None:
         """Wakes the watches that match events applied since the last call."""
-        machine = self.machine
-        if machine.revision == self.revision:
+        source = self.source
+        if source.revision == self.revision:
             return
         since = self.revision
-        self.revision = machine.revision
-        if machine.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
+        self.revision = source.revision
+        if source.compact_revision > since + 1 or self.revision - since > _NOTIFY_REVISIONS_MAX:
             # There are too many new events to match one by one, or some are already compacted. Wake every
             # watch: its next `take` reads the history itself, or raises Compacted.
             for watch in self._all_watches():
@@ -339,7 +339,7 @@ class WatchHub:
             if self._cached_prefix is None:
                 self._cached_prefix = self._common_prefix()
             common = self._cached_prefix
-            for event in machine.history.after(since):
+            for event in source.history.after(since):
                 if event.kv.key.startswith(common):
                     self._notify(event)
             if self.revision - self._bookmarked >= BOOKMARK_REVISIONS:
@@ -381,9 +381,9 @@ class WatchHub:
             yield from watches
         yield from self._ranges
 
-    def replace(self, machine: WatchSource) -> None:
+    def replace(self, source: WatchSource) -> None:
         """Switches to a newer state machine, after the store has installed a Raft snapshot."""
-        self.machine = machine
+        self.source = source
         self._batches.clear()
         self.advance()
 

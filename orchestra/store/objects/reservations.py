@@ -35,9 +35,8 @@ class ReservationSet:
     """Everything that one write acquires, releases and depends on. Combine two with `+`."""
 
     acquired: Sequence[Reservation] = ()
-    # Unconditional operations. Most delete the keys of earlier reservations. Despite the name, this may also
-    # hold any other Op that has to commit with the write.
-    released: Sequence[Op] = ()
+    # These commit with the write. Most delete the keys of earlier reservations.
+    unconditional_ops: Sequence[Op] = ()
     # Further comparisons that must hold for the write.
     preconditions: Sequence[Compare] = ()
 
@@ -46,7 +45,7 @@ class ReservationSet:
             return other
         return ReservationSet(
             (*self.acquired, *other.acquired),
-            (*self.released, *other.released),
+            (*self.unconditional_ops, *other.unconditional_ops),
             (*self.preconditions, *other.preconditions),
         )
 
@@ -67,7 +66,10 @@ class ReservationSet:
     @property
     def ops(self) -> list[Op]:
         """The operations that the write performs besides storing the object."""
-        return [*(Put(reservation.key, reservation.value) for reservation in self.acquired), *self.released]
+        return [
+            *(Put(reservation.key, reservation.value) for reservation in self.acquired),
+            *self.unconditional_ops,
+        ]
 
     def raise_if_taken(self, current_kvs: Sequence[KeyValue | None]) -> None:
         """Checks why a write failed. `current_kvs` is what its transaction has read for `keys`.

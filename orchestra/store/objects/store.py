@@ -70,7 +70,7 @@ class ObjectStore(PodWriter):
     author: returns the user who makes the current write. The default reads a context variable.
     encrypts: returns whether `store` encrypts the objects of a kind.
     bundled_definitions: the definitions of custom kinds that are served without a stored CRD.
-    configurations, defined, webhooks: the cache of admission webhook and policy configurations, the cache of
+    configurations, crd_cache, webhooks: the caches of admission webhook and policy configurations and of
         CustomResourceDefinitions, and the caller of admission webhooks. They are created if not given.
     """
 
@@ -89,7 +89,7 @@ class ObjectStore(PodWriter):
         authorize: Authorize | None = None,
         author: Callable[[], Author] = AUTHOR.get,
         configurations: ConfigurationCache | None = None,
-        defined: DefinedKinds | None = None,
+        crd_cache: DefinedKinds | None = None,
         encrypts: Callable[[Kind], bool] = lambda kind: False,
         webhooks: WebhookReviewer | None = None,
         bundled_definitions: Iterable["CustomDefinition"] = (),
@@ -102,7 +102,7 @@ class ObjectStore(PodWriter):
         self._reviewers = reviewers
         decoder = decoder or ObjectDecoder()
         rng = rng or random.Random()
-        self.defined = defined or DefinedKinds(GuardedStore(store), self.kinds, rng, bundled_definitions)
+        self.crd_cache = crd_cache or DefinedKinds(GuardedStore(store), self.kinds, rng, bundled_definitions)
         self.webhooks = webhooks or WebhookReviewer(self.remote, rng)
         configurations = configurations or ConfigurationCache(GuardedStore(store), decoder, authorize)
         reviewers = (PolicyReviewer(self), *reviewers)
@@ -121,7 +121,7 @@ class ObjectStore(PodWriter):
                 self.kinds,
                 self.converted,
             ),
-            self.defined,
+            self.crd_cache,
         )
         self._watch_cache = WatchCache(store, self.decoder)
 
@@ -139,7 +139,7 @@ class ObjectStore(PodWriter):
             decoder=self.decoder,
             plugins=[each for each in self._plugins if not each.needs_caller],
             kinds=self.kinds,
-            defined=self.defined,
+            crd_cache=self.crd_cache,
             encrypts=self.encrypts,
             remote=self.remote,
             reviewers=self._reviewers,
@@ -194,7 +194,7 @@ class ObjectStore(PodWriter):
             bare = [type(obj)() for obj in objects]
             for copy, obj in zip(bare, objects, strict=True):
                 copy.metadata.CopyFrom(obj.metadata)
-            return [form.adopt(obj) for obj in bare]
+            return [form.set_type_fields(obj) for obj in bare]
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
         """Reads one object. Raises: NotFound."""

@@ -66,7 +66,7 @@ def unserved(world: "World") -> list[str]:
 async def _caught_up(objects: ObjectStore, kind: Kind) -> Any:
     """Finds the definition of a kind as an API server does."""
     if kind not in objects.kinds:
-        await objects.defined.catch_up()
+        await objects.crd_cache.catch_up()
     return objects.kinds.definition(kind)
 
 

@@ -188,7 +188,7 @@ class Master(group.Node):
                 try:
                     await backend.start(supervisor, self.address, objects)
                     supervisor.start("ranges", lambda: _store_ranges(objects))
-                    supervisor.start("definitions", objects.defined.run)
+                    supervisor.start("definitions", objects.crd_cache.run)
                     supervisor.start("control-plane", runner)
                     self.supervisor = supervisor
                     self.agents, self.runner, self.objects = agents, runner, objects

@@ -180,7 +180,7 @@ def a_watch_loses_events_at_compaction(patches: Patches) -> None:
     take = HistoryWatch.take
 
     def silent(self: HistoryWatch) -> Any:
-        self._next = max(self._next, self._hub.machine.compact_revision)
+        self._next = max(self._next, self._hub.source.compact_revision)
         return take(self)
 
     patches.attribute(HistoryWatch, "take", silent)

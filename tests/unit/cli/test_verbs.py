@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.structured import manifest
-from orchestra.cli.resources import generated
+from orchestra.cli.resources import from_flags
 from orchestra.cli.verbs.edit import (
     _read_saved_file,
     editor_command,
@@ -197,7 +197,7 @@ def test_choice_of_the_editor() -> None:
     [("nginx", "nginx"), ("a.b:5000/x/My_App:1.2", "my-app"), ("x/y@sha256:00", "y")],
 )
 def test_container_name_of_an_image(image: str, name: str) -> None:
-    assert generated.container_name_for_image(image) == name
+    assert from_flags.container_name_for_image(image) == name
 
 
 @pytest.mark.parametrize(

@@ -128,7 +128,7 @@ async def test_a_late_subscriber_and_a_late_index_miss_no_change(objects, store)
         await objects.create(pod("p000"))
 
     async with running(Informer(objects, POD)) as informer:
-        await asyncio.gather(informer.subscribe_in_slices(handler), churn())
+        await asyncio.gather(informer.subscribe_time_sliced(handler), churn())
         await informer.wait_revision(store.revision)
         assert not wrong
         assert told == {obj.metadata.name: obj for obj in informer.list()}

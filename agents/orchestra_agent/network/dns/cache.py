@@ -61,14 +61,14 @@ class AnswerCache:
             record.ttl = max(int(record.ttl - (now - entry.received_at)), 0)
         return answer
 
-    def has_stale(self, question: DnsQuestion, now: float) -> bool:
+    def has_usable(self, question: DnsQuestion, now: float) -> bool:
         """Returns whether a reply is cached that is still valid, or expired less than STALE_MAX_S ago."""
         entry = self._entries.get(question)
         return entry is not None and bool(entry.reply) and now < entry.expires_at + STALE_MAX_S
 
     def stale_or_servfail(self, question: DnsQuestion, now: float) -> DnsAnswer:
         """Returns the answer for when no resolver answers: the stale answer, or else SERVFAIL."""
-        if not self.has_stale(question, now):
+        if not self.has_usable(question, now):
             return SERVFAIL
         answer = _normalized(decode(self._entries[question].reply).answer)
         for record in (*answer.records, *answer.authority, *answer.additional):
@@ -91,7 +91,7 @@ class AnswerCache:
 
     def record_failure(self, question: DnsQuestion, now: float) -> None:
         """Records that no resolver has answered, so that the question is not forwarded again for a while."""
-        if self.has_stale(question, now):
+        if self.has_usable(question, now):
             self._entries[question].retry_at = now + RETRY_DELAY_WITH_STALE_S
         else:
             self._remove(question)

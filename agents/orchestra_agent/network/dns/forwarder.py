@@ -70,8 +70,7 @@ class DnsForwarder:
 
     def has_answer(self, question: DnsQuestion) -> bool:
         """Returns whether the cache has an answer, fresh or stale."""
-        # Despite its name, `has_stale` is also true for an answer that has not expired yet.
-        return self._cache.has_stale(question, self._settings.now())
+        return self._cache.has_usable(question, self._settings.now())
 
     def stale_or_servfail(self, question: DnsQuestion) -> DnsAnswer:
         """Returns the answer for a client that cannot wait: the stale answer, or else SERVFAIL."""
@@ -90,7 +89,7 @@ class DnsForwarder:
         timeout_s = None
         if self._reply_count_when_silent == self._resolvers.reply_count:
             timeout_s = self._settings.silent_wait_s
-        elif self._cache.has_stale(question, self._settings.now()):
+        elif self._cache.has_usable(question, self._settings.now()):
             timeout_s = self._settings.stale_after_s
         await asyncio.wait([lookup], timeout=timeout_s)
         return lookup.result() if lookup.done() else self.stale_or_servfail(question)

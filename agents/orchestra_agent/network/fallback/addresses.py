@@ -5,8 +5,7 @@ one machine, so each has a different number as its `block`.
 
 While the proxy listens on a port, even at a single loopback address, no other program can bind that port at
 0.0.0.0. So the proxy uses the Service's own port, the one in its spec, only if no other program needs it.
-Otherwise it *cedes* the port, and listens on a *substitute* port. A *place* (`ProxyPort`) is a (port,
-protocol, host) at which something listens.
+Otherwise it *cedes* the port, and listens on a *substitute* port.
 """
 
 import errno
@@ -55,9 +54,9 @@ class LoopbackPlan:
     """How one Service is served at its loopback address."""
 
     host: str
-    # For each port of the Service, the place that clients should use: at the substitute port if there is one.
+    # For each port of the Service, where clients should connect: at the substitute port if there is one.
     advertised: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
-    # The places at which the proxy listens. A Service's own port can be advertised and yet be missing here,
+    # Where the proxy listens. A Service's own port can be advertised and yet be missing here,
     # because the proxy leaves it to a pod of this machine that uses it or may need it.
     listening: list[tuple[ProxyPort, core.ServicePort]] = field(default_factory=list)
     # A copy of `Assignment.ceded`.
@@ -113,7 +112,7 @@ class LoopbackAddresses:
     ) -> LoopbackPlan | None:
         """Decides where a Service is served, or returns None if its ports would exceed PORTS_MAX.
 
-        `awaited` has the places at which pods of this machine are about to listen.
+        `awaited` has the ports on which pods of this machine are about to listen.
         """
         # These are the Service's TCP and UDP ports, because the proxy does not support SCTP.
         ports = {f"{port.port}/{port.protocol or 'TCP'}": port for port in proxied_ports(service)}
@@ -147,7 +146,7 @@ class LoopbackAddresses:
             elif error != errno.EADDRINUSE and (
                 any(each.endpoints for each in slices) or service_may_sleep(slices)
             ):
-                pod_hosts |= {place.host for place in awaited if is_same_port(place, own)}
+                pod_hosts |= {proxy_port.host for proxy_port in awaited if is_same_port(proxy_port, own)}
                 # `pod_hosts` are the addresses at which pods need this port. The proxy listens only after a
                 # pod has bound it, so as not to block that pod. `bind_error` is a trial bind's errno, or 0.
                 bind_errors = {bind_error(host, own.port, own.protocol) for host in pod_hosts}
@@ -193,19 +192,19 @@ class LoopbackAddresses:
                 return number
         return candidates[0]
 
-    def _probe_bind(self, place: ProxyPort) -> int:
+    def _probe_bind(self, proxy_port: ProxyPort) -> int:
         """Returns the errno that keeps the proxy from binding a port, or 0.
 
         It tries 127.<block>.0.0, which no Service has, so the proxy's own sockets do not interfere.
         """
-        return bind_error(self._host(0), place.port, place.protocol)
+        return bind_error(self._host(0), proxy_port.port, proxy_port.protocol)
 
     def _host(self, low: int) -> str:
         return f"127.{self._block}.{low >> 8}.{low & 0xFF}"
 
 
 def is_same_port(one: ProxyPort, other: ProxyPort) -> bool:
-    """Returns whether two places have the same port number and protocol, at whatever addresses."""
+    """Returns whether both have the same port number and protocol, at whatever addresses."""
     return one.port == other.port and one.protocol == other.protocol
 
 
@@ -218,13 +217,16 @@ def _preferred_low_bytes(service: core.Service) -> int:
         return zlib.crc32(f"{service.metadata.namespace}/{service.metadata.name}".encode()) & 0xFFFF
 
 
-def _local_endpoints_on(place: ProxyPort, slices: Collection[discovery.EndpointSlice]) -> set[str]:
-    """Returns this machine's addresses at which endpoints, ready or not, have the port of `place`."""
+def _local_endpoints_on(proxy_port: ProxyPort, slices: Collection[discovery.EndpointSlice]) -> set[str]:
+    """Returns this machine's addresses at which endpoints, ready or not, have the port of `proxy_port`."""
     hosts = {
         host
         for slice_ in slices
         if slice_.addressType != "FQDN"
-        if any((port.port, port.protocol or "TCP") == (place.port, place.protocol) for port in slice_.ports)
+        if any(
+            (port.port, port.protocol or "TCP") == (proxy_port.port, proxy_port.protocol)
+            for port in slice_.ports
+        )
         for endpoint in slice_.endpoints
         for host in endpoint.addresses[:1]
     }

@@ -1,7 +1,7 @@
 """Serves each Service at a loopback address through the userspace proxy, where cluster IPs do not work.
 
-The module computes the proxy's routes (each a place with its endpoints), provides the names for pods'
-/etc/hosts, and records Events that tell users the addresses. Places and each Service's plan come from
+The module computes the proxy's routes (each a ProxyPort with its endpoints), provides the names for pods'
+/etc/hosts, and records Events that tell users the addresses. Ports and each Service's plan come from
 `addresses.py`.
 
 The pod network of an agent that is not root is *hidden* in a separate network namespace, so that other
@@ -119,7 +119,7 @@ class LoopbackServices:
         self._aliases: dict[ServiceKey, list[str]] = {}
         # An ordered set of the Services that need an address, but have no plan since PORTS_MAX is reached.
         self._without_room: dict[ServiceKey, None] = {}
-        # The places at which pods are about to listen, each with the event loop time until which it is kept
+        # The ports on which pods are about to listen, each with the event loop time until which it is kept
         # free.
         self._awaited: dict[ProxyPort, float] = {}
         # The message of the last Event, by Service and reason.
@@ -140,8 +140,8 @@ class LoopbackServices:
         # Setting the router again makes the proxy recompute the routes of all Services.
         self._proxy.set_router(self._routes)
 
-    def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns the place at which programs on this machine reach each port of a Service."""
+    def proxy_ports(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
+        """Returns the address and port at which programs on this machine reach each port of a Service."""
         key = (service.metadata.namespace, service.metadata.name)
         if key not in self._plans and key not in self._without_room:
             # A container may start before the proxy has seen the Service.
@@ -187,14 +187,14 @@ class LoopbackServices:
         if service is not None:
             if service.spec.clusterIP == "None":
                 names = self._reachable_headless_names(key, headless_names(service, slices))
-            places = node_ports(service) + (self._plans[key].listening if key in self._plans else [])
+            proxy_ports = node_ports(service) + (self._plans[key].listening if key in self._plans else [])
             # While a Service is scaled to zero, the proxy holds its clients' connections until a pod starts.
-            # Removing the route would drop them. So a place at which the proxy has stopped listening, to free
+            # Removing the route would drop them. So a port on which the proxy has stopped listening, to free
             # the port for that pod, keeps its route, with `listens` false.
-            unserved = self._unserved_places(key) if self._catalog.scales_to_zero(key) else []
+            unserved = self._unserved_ports(key) if self._catalog.scales_to_zero(key) else []
             why_awake = self._why_cannot_sleep(key, unserved)
-            served = {place for place, _ in places}
-            places = places + unserved
+            served = {proxy_port for proxy_port, _ in proxy_ports}
+            proxy_ports = proxy_ports + unserved
             # While the catalog is a copy from disk that no master has confirmed, `routes_of` falls back to
             # endpoints that are not ready.
             offline = self._catalog.offline
@@ -202,12 +202,12 @@ class LoopbackServices:
                 service,
                 slices,
                 self._node,
-                ports=places,
+                ports=proxy_ports,
                 zone=self._zone,
                 offline=offline,
                 site_nodes=self._catalog.site_nodes,
             )
-            for route, (_, port) in zip(direct, places, strict=True):
+            for route, (_, port) in zip(direct, proxy_ports, strict=True):
                 reachable = self._detours.reachable(route.addresses, port.nodePort)
                 if not port.nodePort and reachable != route.addresses:
                     has_unreachable_endpoints = True
@@ -233,8 +233,8 @@ class LoopbackServices:
         if aliases:
             self._aliases[key] = aliases
 
-    def _unserved_places(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
-        """Returns the places that are advertised to clients, but at which the proxy does not listen."""
+    def _unserved_ports(self, key: ServiceKey) -> list[tuple[ProxyPort, core.ServicePort]]:
+        """Returns the ports that are advertised to clients, but on which the proxy does not listen."""
         plan = self._plans.get(key)
         return [each for each in plan.advertised if each not in plan.listening] if plan else []
 
@@ -248,7 +248,9 @@ class LoopbackServices:
             return ""
         if not self._plans[key].waits_for_pod:
             return _PROXY_BYPASSED
-        is_awaited = any(is_same_port(awaited, place) for awaited in self._awaited for place, _ in unserved)
+        is_awaited = any(
+            is_same_port(awaited, proxy_port) for awaited in self._awaited for proxy_port, _ in unserved
+        )
         return "" if is_awaited else _POD_NOT_LISTENING
 
     def _reachable_headless_names(self, key: ServiceKey, entries: list[HostsEntry]) -> list[HostsEntry]:
@@ -312,11 +314,13 @@ class LoopbackServices:
 
     # -- ports that pods need --------------------------------------------------------------------
 
-    async def _free_port(self, place: ProxyPort) -> None:
+    async def _free_port(self, proxy_port: ProxyPort) -> None:
         """Stops listening on a port number, at every loopback address, because a pod is about to bind it."""
-        self._awaited[place] = asyncio.get_running_loop().time() + _KEEP_FREE_SECONDS
+        self._awaited[proxy_port] = asyncio.get_running_loop().time() + _KEEP_FREE_SECONDS
         self._needs_poll.set()
-        await self._reroute(lambda plan: any(is_same_port(served, place) for served, _ in plan.listening))
+        await self._reroute(
+            lambda plan: any(is_same_port(served, proxy_port) for served, _ in plan.listening)
+        )
 
     async def _poll_awaited_ports(self) -> None:
         """Recomputes the plans that wait for a pod to listen on one of their ports.
@@ -329,7 +333,7 @@ class LoopbackServices:
             await asyncio.sleep(_POLL_INTERVAL_S)
             self._needs_poll.clear()
             now = asyncio.get_running_loop().time()
-            self._awaited = {place: until for place, until in self._awaited.items() if until > now}
+            self._awaited = {proxy_port: until for proxy_port, until in self._awaited.items() if until > now}
             await self._reroute(lambda plan: plan.waits_for_pod)
 
     async def _reroute(self, matches: Callable[[LoopbackPlan], bool]) -> None:
@@ -359,9 +363,10 @@ def _needs_address(service: core.Service, slices: Collection[discovery.EndpointS
 
 
 def _describe(plan: LoopbackPlan) -> str:
-    places = ", ".join(
-        f"{port.port}/{place.protocol} at {place.host}:{place.port}" for place, port in plan.advertised
+    ports = ", ".join(
+        f"{port.port}/{proxy_port.protocol} at {proxy_port.host}:{proxy_port.port}"
+        for proxy_port, port in plan.advertised
     )
-    return f"serves port {places}" + "".join(
+    return f"serves port {ports}" + "".join(
         f". It cannot use {port} itself: {why}" for port, why in plan.ceded.items()
     )

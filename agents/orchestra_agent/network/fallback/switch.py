@@ -110,9 +110,9 @@ class Fallback(Actor):
             parts = (part.run() for part in (self._services, self._files) if part is not None)
             await first_of(self._switched.wait(), *parts)
 
-    def places(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
+    def proxy_ports(self, service: core.Service) -> list[tuple[ProxyPort, core.ServicePort]]:
         """Returns the loopback address and port for each port of a Service, paired with that ServicePort."""
-        return self._services.places(service) if self._services is not None else []
+        return self._services.proxy_ports(service) if self._services is not None else []
 
     async def write_names(self, pod: core.Pod) -> None:
         """Writes the Services' names into the /etc/hosts of a pod that is about to start a container."""

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from orchestra_agent.network.kernel.netstat import listening_sockets, program_on_port
 from orchestra_agent.network.published_ports.plan import NodeAddresses, Occupant, Port
 from orchestra_agent.network.services.endpoints import ProxyPort
-from orchestra_agent.network.services.serialization import decode_places, encode_places
+from orchestra_agent.network.services.serialization import decode_proxy_ports, encode_proxy_ports
 
 # A program that has stopped listening keeps its port for this long.
 FREE_FOR_S: Final = 5.0
@@ -55,7 +55,7 @@ class Programs:
 
     def __init__(self, saved: bytes, save: Callable[[bytes], None], uptime_s: float) -> None:
         self._save = save
-        self._saved = set(decode_places(saved))
+        self._saved = set(decode_proxy_ports(saved))
         self._sightings: dict[ProxyPort, _Sighting] = {}
         if uptime_s < BOOT_PERIOD_S:
             until = asyncio.get_running_loop().time() + RETURN_WAIT_S
@@ -107,7 +107,7 @@ class Programs:
         to_save = {place for place in self._sightings if not is_shared or place.host in _WILDCARDS}
         if to_save != self._saved:
             self._saved = to_save
-            self._save(encode_places(to_save))
+            self._save(encode_proxy_ports(to_save))
         return [
             (Port(place.port, place.protocol), Occupant(ip_address(place.host), sighting.why))
             for place, sighting in sorted(self._sightings.items())

@@ -13,6 +13,7 @@ from orchestra_agent.network.services.serialization import decode_services, enco
 
 # The namespace and name of a Service. EndpointSlices are identified in the same way.
 ServiceKey = tuple[str, str]
+SliceKey = tuple[str, str]
 _Slices = Collection[discovery.EndpointSlice]
 
 
@@ -29,7 +30,7 @@ class ServiceCatalog:
         # subscribers read the same Service.
         self._last_decoded: dict[bytes, discovery.EndpointSlice] = {}
         # The reverse index of `_slices`: from a slice's namespace and name to the key of its Service.
-        self._service_of_slice: dict[ServiceKey, ServiceKey] = {}
+        self._service_of_slice: dict[SliceKey, ServiceKey] = {}
         self._subscribers: list[Callable[[ServiceKey], object]] = []
         # True while the objects come from this node's disk and no master has confirmed them. Their readiness
         # may be outdated, so subscribers then use a Service's unready endpoints if it has no ready one.
@@ -118,7 +119,7 @@ class ServiceCatalog:
                 del self._slices[key]
             self.notify(key)
 
-    def keep_only(self, services: Collection[ServiceKey], slices: Collection[ServiceKey]) -> None:
+    def keep_only(self, services: Collection[ServiceKey], slices: Collection[SliceKey]) -> None:
         """Removes the objects that are not in a master's full list of keys, and clears `offline`."""
         was_offline, self.offline = self.offline, False
         for key in self.service_keys():

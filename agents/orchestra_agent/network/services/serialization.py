@@ -63,12 +63,12 @@ def decode_services(content: bytes) -> tuple[list[core.Service], list[discovery.
     )
 
 
-def encode_places(places: Iterable[ProxyPort]) -> bytes:
+def encode_proxy_ports(proxy_ports: Iterable[ProxyPort]) -> bytes:
     """Encodes the ports, protocols and addresses of sockets, one socket in each line."""
-    return "".join(f"{port} {protocol} {host}\n" for port, protocol, host in sorted(places)).encode()
+    return "".join(f"{port} {protocol} {host}\n" for port, protocol, host in sorted(proxy_ports)).encode()
 
 
-def decode_places(content: bytes) -> list[ProxyPort]:
-    """Returns the sockets that `encode_places` has encoded. Raises: ValueError if they are corrupt."""
+def decode_proxy_ports(content: bytes) -> list[ProxyPort]:
+    """Returns the sockets that `encode_proxy_ports` has encoded. Raises: ValueError if they are corrupt."""
     rows = (line.split() for line in content.decode().splitlines())
     return [ProxyPort(int(port), protocol, str(ip_address(host))) for port, protocol, host in rows]

@@ -36,7 +36,7 @@ _CLOSED_IMMEDIATELY: Final = re.compile(r"failed to connect.* last error: unavai
 _CAUSES: Final = (
     ("hostname verification", causes.WRONG_HOSTNAME),
     # The server has rejected the client's TLS certificate, or the lack of one.
-    ("unwrap failed", causes.NO_CERTIFICATE),
+    ("unwrap failed", causes.CLIENT_CERTIFICATE_REFUSED),
     ("handshake read failed", causes.NO_TLS),
     ("connection refused", causes.REFUSED),
     ("no route to host", causes.NO_ROUTE),

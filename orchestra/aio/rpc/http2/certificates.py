@@ -190,8 +190,7 @@ def cause_of(error: ssl.SSLError, *, server_side: bool) -> str:
     name = (error.reason or "").upper()
     for alert, reason in _CERTIFICATE_ALERTS.items():
         if alert in name:
-            # Despite its name, NO_CERTIFICATE also covers a client certificate that the server has rejected.
-            what = causes.SERVER_NOT_TRUSTED if server_side else causes.NO_CERTIFICATE
+            what = causes.SERVER_NOT_TRUSTED if server_side else causes.CLIENT_CERTIFICATE_REFUSED
             return f"{what} ({reason})"
     if "DID_NOT_RETURN_A_CERTIFICATE" in name:
         return "it has no certificate"

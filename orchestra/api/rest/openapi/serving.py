@@ -103,7 +103,7 @@ class OpenApi:
         """
         path = call.target.path.rstrip("/")
         media_type = _negotiate_media_type(call, (V2_PROTOBUF, _V2_PROTOBUF_LEGACY) if path == V2 else ())
-        await self._routes.defined.catch_up()
+        await self._routes.crd_cache.catch_up()
         if path == V2:
             fetched = [each for each in await self._aggregated_documents() if each.v2 is not None]
             inputs = self._routes.kinds.version, *((each.root, each.v2_digest) for each in fetched)

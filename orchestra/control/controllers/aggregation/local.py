@@ -59,7 +59,7 @@ class LocalApisReconciler:
         """Creates missing APIServices, and corrects or deletes the APIServices of custom groups."""
         objects = self._objects
         # Wait until the CustomResourceDefinitions' latest kinds are in `objects.kinds`.
-        await objects.defined.catch_up()
+        await objects.crd_cache.catch_up()
         custom = (each for each in objects.kinds.resources() if not each.stored.is_built_in)
         wanted = {*BUILT_IN_PRIORITIES, *(f"{each.version}.{each.group}" for each in custom)}
         # This name stays free for the APIService that metrics-server's manifests create.

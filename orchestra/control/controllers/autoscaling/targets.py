@@ -57,7 +57,7 @@ class ScaleTargets:
         if self._objects.kinds.in_group(group_of(reference), reference.kind) is None:
             # No version of the kind is known. Its CustomResourceDefinition may be very new, so wait until
             # this master's cache of CRDs is up to date.
-            await self._objects.defined.catch_up()
+            await self._objects.crd_cache.catch_up()
         resource = self.resource(reference)
         # A user who may create autoscalers in one namespace must not be able to scale cluster-scoped objects.
         if not resource.namespaced:

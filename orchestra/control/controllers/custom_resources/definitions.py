@@ -175,8 +175,8 @@ class CleanupReconciler:
             return DONE
         # Wait until this master's cache of defined kinds is up to date. A definition that was never
         # established has no kind.
-        await self._objects.defined.catch_up()
-        kind = self._objects.defined.kind_of(definition)
+        await self._objects.crd_cache.catch_up()
+        kind = self._objects.crd_cache.kind_of(definition)
         if kind is not None:
             if await self._has_objects(kind) and not await self._delete_objects(definition, kind):
                 # Each removal of an object queues the definition. The requeue is a fallback, in case the

@@ -311,7 +311,7 @@ class GarbageCollector:
             # Before the finalizer is removed, all caches must catch up. Otherwise a dependent that they do
             # not show yet would later be deleted instead of orphaned. Wait first for `defined`, the cache of
             # CustomResourceDefinitions, because a new custom kind gets its cache only once it appears there.
-            await self._objects.defined.catch_up()
+            await self._objects.crd_cache.catch_up()
             if isinstance(obj, RemoteObject):
                 # A remote object's resourceVersion is not a revision of the cluster's database. Get the
                 # database's current revision from a list request, for which any kind would do.

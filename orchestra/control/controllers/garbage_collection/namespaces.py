@@ -104,7 +104,7 @@ class NamespacesReconciler:
         if namespace is None or not namespace.metadata.HasField("deletionTimestamp"):
             return DONE
         # Wait, so that `kinds.stored` returns all built-in and custom kinds.
-        await self._objects.defined.catch_up()
+        await self._objects.crd_cache.catch_up()
         # Each count is 0 or 1, because the plan only needs to know whether a kind has any object.
         counts = {}
         for kind in [kind for kind in self._objects.kinds.stored() if kind.namespaced]:

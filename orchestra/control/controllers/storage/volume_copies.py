@@ -28,7 +28,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Commands,
     ConsecutiveFailures,
     DeletePods,
-    RunJob,
+    RunCopyCommands,
     VolumeObserved,
     Wait,
     Write,
@@ -192,7 +192,7 @@ class VolumeCopiesReconciler:
         step = plan(observed)
         if isinstance(step, Wait):
             return requeue_at(step.until_ns, observed.now_ns)
-        if isinstance(step, DeletePods | RunJob):
+        if isinstance(step, DeletePods | RunCopyCommands):
             # A step of either type lists the pods that must be deleted first.
             for pod in step.pods:
                 if await unless_gone(self._writes.delete(key, pod)):
@@ -200,14 +200,14 @@ class VolumeCopiesReconciler:
                     self._recorder.record(pod, "Normal", "VolumeHeld", message)
         if isinstance(step, Write):
             await self._write(observed, step)
-        elif isinstance(step, RunJob):
+        elif isinstance(step, RunCopyCommands):
             results: list[CopyResult] = []
             memory = self._memories[key]
             await self._run(observed, step, memory, results)
             if len(results) == len(step.commands):
                 await self._write(observed, step.on_success(results[-1]))
-                memory.failures.pop(step.job, None)
-                if step.job == replicas.JOB:
+                memory.failures.pop(step.failure_key, None)
+                if step.failure_key == replicas.FAILURE_KEY:
                     # The planner uses these times to decide when the next replication is due.
                     memory.replicated_ns = self._context.clock.monotonic_ns()
                     memory.replication_begun_ns = observed.now_ns
@@ -219,7 +219,7 @@ class VolumeCopiesReconciler:
         return ReconcileResult(requeue_after_ns=0)
 
     async def _run(
-        self, observed: VolumeObserved, run: RunJob, memory: VolumeMemory, results: list[CopyResult]
+        self, observed: VolumeObserved, run: RunCopyCommands, memory: VolumeMemory, results: list[CopyResult]
     ) -> None:
         """Runs a step's commands, and appends their results to `results`.
 
@@ -241,20 +241,22 @@ class VolumeCopiesReconciler:
                 memory.changed.clear()
                 await memory.changed.wait()
 
-        is_replication = run.job == replicas.JOB
+        is_replication = run.failure_key == replicas.FAILURE_KEY
         if is_replication:
             self._observer.running_replications += 1
         try:
             await first_of(work(), until_outdated())
         except ApiError as error:
-            log.warning("a step with a volume's copies has failed", volume=name, job=run.job, why=error)
+            log.warning(
+                "a step with a volume's copies has failed", volume=name, job=run.failure_key, why=error
+            )
             before = memory.failures.get(
-                run.job, ConsecutiveFailures(message="", at_ns=0, tries=0, agent_errors=0)
+                run.failure_key, ConsecutiveFailures(message="", at_ns=0, tries=0, agent_errors=0)
             )
             # A task is given up after fewer `agent_errors`, which an agent reports itself, than other errors.
             agent_errors = before.agent_errors + 1 if isinstance(error, BadRequest) else before.agent_errors
             now_ns = self._context.clock.monotonic_ns()
-            memory.failures[run.job] = ConsecutiveFailures(
+            memory.failures[run.failure_key] = ConsecutiveFailures(
                 error.message[:1000], now_ns, before.tries + 1, agent_errors
             )
             if is_replication and (PAUSE_TOO_SHORT in error.message or OTHER_WRITERS in error.message):
@@ -291,7 +293,7 @@ class VolumeCopiesReconciler:
             memory.failures = {}
             memory.replicated_ns = None
         if before.replica_node != write.copies.replica_node:
-            memory.failures.pop(replicas.JOB, None)
+            memory.failures.pop(replicas.FAILURE_KEY, None)
         for event in write.events:
             log.info(event.message, volume=name)
             self._recorder.record(self._observer.claim(volume) or volume, *event)

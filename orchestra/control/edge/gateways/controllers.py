@@ -91,7 +91,7 @@ class _PlannerLoop:
             namespace_labels=self._namespace_labels,
             certificate=self._certificate,
             has_pool=lambda: edge.front_services.has_pool,
-            is_proxy_service=is_front_service,
+            is_front_service=is_front_service,
             ca_file=self._ca_file,
             session_keys=lambda: read_session_keys(edge.secrets.informer.get(*SESSION_KEYS_KEY)),
         )

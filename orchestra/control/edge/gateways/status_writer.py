@@ -142,7 +142,7 @@ class GatewayStatusReconciler:
             return await self._reconcile_gateway(key, obj, now)
         if obj is None:
             # Create the default class, unless the CRD of GatewayClass is being deleted.
-            if key == DEFAULT_CLASS_REF and not self._objects.defined.is_deleted(cache.kind):
+            if key == DEFAULT_CLASS_REF and not self._objects.crd_cache.is_deleted(cache.kind):
                 with suppress(AlreadyExists):
                     await self._objects.create(default_gateway_class(cache.kind))
         elif key.kind == GATEWAY_CLASS:

@@ -1,4 +1,4 @@
-"""Periodically checks "sites" for faults: all Ingresses, Gateways, Gateway API routes and Services.
+"""Periodically checks all Ingresses, Gateways, Gateway API routes and Services for faults.
 
 The monitor runs while a user watches the overview. A sweep is one pass over all these objects. It reads only
 the leader's informers, and asks the agents on which ports their pods listen. To limit its load, it yields to
@@ -39,7 +39,7 @@ _LONG_SWEEP_SECONDS: Final = 2.0
 _PROBLEMS_MAX: Final = 1000
 
 
-class SiteProblem(NamedTuple):
+class RouteProblem(NamedTuple):
     """The worst observation about an Ingress, a Gateway, a route or a Service."""
 
     subject: ObjectName
@@ -57,7 +57,7 @@ class SiteProblem(NamedTuple):
         return self.observation.cause in (Cause.UNREADY_PODS, Cause.SCALED_TO_ZERO)
 
 
-class SiteMonitor:
+class RouteCheckMonitor:
     """Runs the sweeps, and holds the problems that the last one has found."""
 
     def __init__(self, sources: InsightSources, clock: Clock) -> None:
@@ -65,7 +65,7 @@ class SiteMonitor:
         self._clock = clock
         self._sockets = SocketCache(sources.hub, clock)
         # The problems of each namespace, the BAD ones first. The key "" has the problems of all namespaces.
-        self.problems: Mapping[str, Sequence[SiteProblem]] = {}
+        self.problems: Mapping[str, Sequence[RouteProblem]] = {}
         # The applications of all problems.
         self.unreachable: frozenset[ObjectName] = frozenset()
         self._sweeping = asyncio.Lock()
@@ -104,7 +104,7 @@ class SiteMonitor:
                 (time.thread_time() - cpu_time_before) * _PAUSE_FACTOR, _PAUSE_SECONDS_MAX
             )
 
-    async def _sweep(self, sockets_max_age_seconds: float) -> dict[str, list[SiteProblem]]:
+    async def _sweep(self, sockets_max_age_seconds: float) -> dict[str, list[RouteProblem]]:
         """Returns the problems of each namespace that has any."""
         informers = self._sources.hub.informers
         await wait_for_caches(informers)
@@ -117,7 +117,7 @@ class SiteMonitor:
         await self._sockets.keep_only(sampled_pods)
         await self._sockets.refresh(sampled_pods, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
 
-        found: defaultdict[str, list[SiteProblem]] = defaultdict(list)
+        found: defaultdict[str, list[RouteProblem]] = defaultdict(list)
         # The Services whose fault is already reported as the problem of an Ingress or a route.
         reported_services: set[Key] = set()
         async for entry in EntryPointChecks(self._sources, now_ns).check_all():
@@ -137,15 +137,15 @@ class SiteMonitor:
                 ]
                 if faults:
                     applications = await services.cut_off_by((name.namespace, name.name), faults[0])
-                    found[name.namespace].append(SiteProblem(name, faults[0], applications))
+                    found[name.namespace].append(RouteProblem(name, faults[0], applications))
         return found
 
-    async def _publish(self, found: Mapping[str, list[SiteProblem]]) -> None:
+    async def _publish(self, found: Mapping[str, list[RouteProblem]]) -> None:
         """Replaces `problems` only if they have changed, so that the caller can compare them by identity."""
         has_changed = found.keys() != self.problems.keys() - {""}
-        problems: dict[str, list[SiteProblem]] = {}
-        bad: list[SiteProblem] = []
-        warnings: list[SiteProblem] = []
+        problems: dict[str, list[RouteProblem]] = {}
+        bad: list[RouteProblem] = []
+        warnings: list[RouteProblem] = []
         for namespace in sorted(found):
             # A user may be waiting for this sweep, so it is charged to the time budget of API responses.
             await yield_if_due(for_response=True)
@@ -164,7 +164,7 @@ class SiteMonitor:
 
 async def _worst_problem(
     entry: EntryPoint, services: ServiceChecks, reported_services: set[Key]
-) -> SiteProblem | None:
+) -> RouteProblem | None:
     """Returns the worst problem of an Ingress, a Gateway or a route, including those of its backends.
 
     If that problem is the fault of a Service, the Service is added to `reported_services`.
@@ -173,7 +173,7 @@ async def _worst_problem(
     culprit = None
     # Another ingress controller may accept backends that name no real Service or port.
     if not entry.is_ours:
-        return None if worst is None else SiteProblem(entry.name, worst)
+        return None if worst is None else RouteProblem(entry.name, worst)
     for rule in entry.rules:
         for backend in rule.backends:
             # With `is_proxied`, a NetworkPolicy that blocks the proxy's requests also counts as a problem.
@@ -189,5 +189,5 @@ async def _worst_problem(
     # A Service of another namespace is reported separately too, because its owners may not see this route.
     if culprit is not None and culprit[0] == entry.name.namespace:
         reported_services.add(culprit)
-        return SiteProblem(entry.name, worst, await services.cut_off_by(culprit, worst))
-    return SiteProblem(entry.name, worst)
+        return RouteProblem(entry.name, worst, await services.cut_off_by(culprit, worst))
+    return RouteProblem(entry.name, worst)

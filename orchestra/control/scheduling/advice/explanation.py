@@ -136,7 +136,7 @@ def advise(model: SimulatedCluster, explanation: SchedulingExplanation, usages: 
 
 
 def _explain_nodes(model: SimulatedCluster, pod: core.Pod, shape: PodShape) -> list[NodeExplanation]:
-    storage = model.snapshot.storage if shape.volume_nodes else None
+    storage = model.snapshot.storage if shape.claim_constraints else None
     space = storage.shortages(model.view, pod) if storage else {}
     examiner = NodeExaminer(model.cycle, shape, partial(model.display_name, pod.metadata.namespace), space)
     scores = model.cycle.scores(shape)

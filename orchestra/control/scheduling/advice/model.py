@@ -146,11 +146,11 @@ class SimulatedCluster:
         obstacle = ""
         if self.snapshot.storage is not None and claim_names(pod):
             obstacle, node_constraints = self.snapshot.storage.needs(self.view, pod)
-            shape = replace(shape, volume_nodes=tuple(node_constraints))
+            shape = replace(shape, claim_constraints=tuple(node_constraints))
         if self.snapshot.devices is not None and pod.spec.resourceClaims and not obstacle:
             needs = self.snapshot.devices.needs(self.cycle, pod, shape)
             obstacle = needs.obstacle
-            shape = replace(shape, volume_nodes=(*shape.volume_nodes, *needs.nodes))
+            shape = replace(shape, claim_constraints=(*shape.claim_constraints, *needs.nodes))
         return shape, obstacle
 
     def admission_refusal(self, pod: core.Pod) -> str:

@@ -147,7 +147,7 @@ class SchedulingCycle:
     def preferring(self, shape: PodShape, nodes: Iterable[str]) -> PodShape:
         """Returns the shape restricted to these nodes if one of them fits, and otherwise unchanged."""
         restriction = frozenset(nodes), "node(s) were not preferred"
-        restricted = replace(shape, volume_nodes=(*shape.volume_nodes, restriction))
+        restricted = replace(shape, claim_constraints=(*shape.claim_constraints, restriction))
         return restricted if self.choose(restricted).node else shape
 
     def potential_nodes(self, shape: PodShape) -> NodeSet:

@@ -1,7 +1,7 @@
 """Computes on which nodes a pod's ResourceClaims allow it to run, and which devices they would get there.
 
 This is the PreFilter and Filter of kube-scheduler's DynamicResources plugin. Callers use `find_claims` and
-`DevicePlanner.restrict`, and add the resulting sets of nodes to the pod's shape (`PodShape.volume_nodes`).
+`DevicePlanner.restrict`, and add the resulting sets of nodes to `PodShape.claim_constraints`.
 
 An "attempt" is the search for one pod on all nodes. Its results are cached, and the pods of one template
 share them, so that after an allocation only the node that has changed is searched again. An attempt may be

@@ -93,7 +93,7 @@ class PodShape:
     images: tuple[str, ...] = ()
     # The constraints from the pod's PersistentVolumeClaims and ResourceClaims, each as (names of the allowed
     # nodes, rejection reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
-    volume_nodes: tuple[tuple[frozenset[str], str], ...] = ()
+    claim_constraints: tuple[tuple[frozenset[str], str], ...] = ()
     # The node affinity, serialized so that it can be hashed.
     affinity_bytes: bytes = b""
     namespace: str = ""

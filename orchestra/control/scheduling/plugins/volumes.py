@@ -1,6 +1,6 @@
 """The scheduler's filter that keeps a pod on nodes where its persistent volumes exist or can be provisioned.
 
-It applies the constraints in `PodShape.volume_nodes`.
+It applies the constraints in `PodShape.claim_constraints`.
 """
 
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from orchestra.control.scheduling.model.pod_shape import PodShape
 
 def rejection_reasons(shape: PodShape, node: NodeView) -> Iterator[str]:
     """Yields the reason of each volume constraint that excludes a node."""
-    return (reason for names, reason in shape.volume_nodes if node.name not in names)
+    return (reason for names, reason in shape.claim_constraints if node.name not in names)
 
 
 def apply_volume_constraints(
@@ -23,7 +23,7 @@ def apply_volume_constraints(
     `by_reason` has bitmasks of nodes by their rejection reason, and the feasible nodes under None. It is not
     modified.
     """
-    for names, reason in shape.volume_nodes:
+    for names, reason in shape.claim_constraints:
         feasible = by_reason.get(None, 0)
         allowed = feasible & union(nodes.by_name[name].bit for name in names if name in nodes.by_name)
         by_reason = {**by_reason, None: allowed, reason: by_reason.get(reason, 0) | (feasible ^ allowed)}

@@ -57,7 +57,7 @@ _TOO_LARGE = "larger than max"
 # The start of a connection error's message -> advice for the operator, which is appended to the message.
 _ADVICE: Mapping[str, str] = {
     causes.UNTRUSTED: ": name its authority with --etcd-cafile",
-    causes.NO_CERTIFICATE: ": see --etcd-certfile",
+    causes.CLIENT_CERTIFICATE_REFUSED: ": see --etcd-certfile",
     causes.NO_TLS: ": leave out https:// and the certificates",
     causes.CLOSED_IMMEDIATELY: ": if it speaks TLS, use https:// and --etcd-cafile",
     # This has no advice. It is listed so that `_tls_problem` recognizes it.

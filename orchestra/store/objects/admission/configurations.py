@@ -46,9 +46,8 @@ CONFIGURATION_KINDS: Final[tuple[Kind, ...]] = (
     VALIDATING_ADMISSION_POLICY_BINDING,
 )
 STAMP_KEY: Final = b"/registry/ranges/admission"
-# Added to the transaction that writes a configuration, so that the stamp changes. Despite its name,
-# `released` takes any unconditional operation.
-STAMP_WRITE: Final = ReservationSet(released=(Put(STAMP_KEY, b""),))
+# Added to the transaction that writes a configuration, so that the stamp changes.
+STAMP_WRITE: Final = ReservationSet(unconditional_ops=(Put(STAMP_KEY, b""),))
 
 
 class ConfigurationSnapshot:

@@ -98,7 +98,7 @@ class Request(Generic[ObjectT_co]):
     preconditions: dict[bytes, Sequence[Compare]] = field(default_factory=dict)
     # Whether to skip admission webhooks and admission policies, usually because they have already run. For
     # example, they have checked the Eviction object of an eviction, so the deletion of its pod skips them.
-    is_reviewed: bool = False
+    skips_reviewers: bool = False
     # Whether a plugin or a webhook may have changed the object.
     is_mutated: bool = False
     # When a controller creates many pods from one template, only the first goes through admission and

@@ -230,7 +230,7 @@ class ReviewDispatcher:
                 request.reservations += STAMP_WRITE
             return None
         request.preconditions[STAMP_KEY] = snapshot.comparisons
-        if snapshot.is_empty or request.is_reviewed:
+        if snapshot.is_empty or request.skips_reviewers:
             return None
         author = self._author()
         # A few of the control plane's own writes are exempt, such as deleting the objects of a deleted CRD.

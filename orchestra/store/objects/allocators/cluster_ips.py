@@ -126,7 +126,7 @@ class ClusterIpAllocator:
             acquired = await self._assign_addresses(new, held, ranges, networks)
         kept = rules.addresses_of(new)
         released = await self.release(new, (each for each in held if each not in kept))
-        return ReservationSet(acquired=acquired, released=released)
+        return ReservationSet(acquired=acquired, unconditional_ops=released)
 
     async def repair(self, service: core.Service) -> ReservationSet:
         """Like `plan`, for a stored Service that lacks its addresses or their IPAddress objects.

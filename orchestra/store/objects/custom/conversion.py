@@ -135,7 +135,7 @@ def _prune_and_default(
     """Prunes and defaults each object by the schema of the version that it is paired with."""
     results = []
     for version, obj in pairs:
-        relabeled = obj if obj.apiVersion == version.api_version else version.adopt(copy_of(obj))
+        relabeled = obj if obj.apiVersion == version.api_version else version.set_type_fields(copy_of(obj))
         pruned_and_defaulted = version.read(relabeled)
         results.append(pruned_and_defaulted)
     return results

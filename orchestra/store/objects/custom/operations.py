@@ -69,7 +69,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._drop_misplaced_namespace()
         if self.is_verbatim:
             return
-        self.form.adopt(obj)
+        self.form.set_type_fields(obj)
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return

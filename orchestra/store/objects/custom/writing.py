@@ -219,4 +219,4 @@ class _CachedConversions(CustomVersionForm):
     def to_stored(self, obj: Any) -> Any:
         # Like CustomVersion's `to_stored`, this does not convert to the storage version, so it needs no
         # webhook.
-        return self._form.adopt(obj)
+        return self._form.set_type_fields(obj)

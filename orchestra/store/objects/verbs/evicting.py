@@ -91,7 +91,7 @@ class Evictor:
         )
         # Unless `cause.is_delete`, `ObjectStore.evict` has already run the webhooks and admission policies on
         # the Eviction object.
-        request.is_reviewed = not cause.is_delete
+        request.skips_reviewers = not cause.is_delete
         if not pod.metadata.HasField("deletionTimestamp") and pod.status.phase not in FINISHED:
             budgets.mark_disrupted(request.obj, cause.reason, cause.message, self._clock.wall_ns())
         if budgets.is_protected(pod) and not cause.overrides_budgets:

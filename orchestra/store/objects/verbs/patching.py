@@ -379,7 +379,7 @@ def three_way_merged(
     new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
     if form is not None:
         # For a custom object, this restores the apiVersion and kind that `_decode_manifest` has left out.
-        form.adopt(new)
+        form.set_type_fields(new)
     _forget_copied_requests(new, current, manifest)
     return new
 

@@ -105,7 +105,11 @@ class PodSeries:
         """Makes an admitted pod the prototype, unless its copies could differ from fully admitted pods."""
         # Webhooks and admission policies must see each pod, and reservations belong to only this one. A copy
         # needs a generated name, so the template must not have a fixed one.
-        if request.is_reviewed or request.reservations is not NO_RESERVATIONS or self._template.metadata.name:
+        if (
+            request.skips_reviewers
+            or request.reservations is not NO_RESERVATIONS
+            or self._template.metadata.name
+        ):
             return
         metadata = request.obj.metadata
         data = request.obj.SerializeToString()

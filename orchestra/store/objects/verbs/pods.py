@@ -173,7 +173,7 @@ class PodWriter(ApplyingWriter):
                 subresource="binding",
                 dry_run=dry_run,
                 write_options=write_options,
-                is_reviewed=True,
+                skips_reviewers=True,
             )
 
         # Unlike an API request, the built-in scheduler has no field manager. It may start from a stale copy

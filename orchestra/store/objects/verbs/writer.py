@@ -97,7 +97,7 @@ class Writer:
         plugins: Sequence[Plugin[Any]],
         kinds: Registry,
         make_review_dispatcher: Callable[[LookupCache], ReviewDispatcher],
-        defined: DefinedKinds,
+        crd_cache: DefinedKinds,
     ) -> None:
         """Creates the parts of the write chain."""
         self.clock = clock
@@ -118,7 +118,7 @@ class Writer:
             (
                 *built_in,
                 ClusterLimits(store, decoder),
-                BundledKindTakeover(store, defined.bundled_kind),
+                BundledKindTakeover(store, crd_cache.bundled_kind),
                 *plugins,
             ),
             self._managers,
@@ -127,7 +127,7 @@ class Writer:
             store,
             clock,
             self.review_dispatcher,
-            defined,
+            crd_cache,
         )
         self._retrier = Retrier(store, decoder, self._chain, self._committer.pipeline, rng)
         self._evictor = Evictor(store, decoder, clock, kinds)
@@ -490,7 +490,7 @@ class Writer:
             # The subresource "allocation" is internal, and not in the API. No webhook or admission policy is
             # called.
             return AllocateWrite(
-                kind, new, old, subresource="allocation", reservations=reservations, is_reviewed=True
+                kind, new, old, subresource="allocation", reservations=reservations, skips_reviewers=True
             )
 
         return (await self._retrier.run(kind, namespace, name, request)).obj

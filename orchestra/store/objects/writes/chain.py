@@ -176,7 +176,7 @@ class WriteChain:
         store: GuardedStore,
         clock: Clock,
         review_dispatcher: ReviewDispatcher,
-        defined: DefinedKinds,
+        crd_cache: DefinedKinds,
     ) -> None:
         self._managers = managers
         self._lookups = lookups
@@ -184,7 +184,7 @@ class WriteChain:
         self._store = store
         self._clock = clock
         self._review_dispatcher = review_dispatcher
-        self._defined = defined
+        self._crd_cache = crd_cache
         self._plugins = plugins
         # Caches the plugins by kind, and then by (operation, subresource). The keys are weak, so that the
         # kind of a deleted CustomResourceDefinition is freed.
@@ -240,7 +240,7 @@ class WriteChain:
                 # webhook and policy configurations, and of CustomResourceDefinitions.
                 await self._review_dispatcher.configurations.refresh()
                 if not request.kind.is_built_in:
-                    await self._defined.catch_up()
+                    await self._crd_cache.catch_up()
         return written
 
     async def _run_steps(self, request: WriteRequest, kv: KeyValue | None) -> Written | WriteConflict:
@@ -249,7 +249,7 @@ class WriteChain:
             # A dry run has no transaction that would detect outdated webhook and policy configurations.
             await self._review_dispatcher.configurations.refresh()
         if not request.kind.is_built_in:
-            await self._defined.admit(request)
+            await self._crd_cache.admit(request)
         review = self._review_dispatcher.begin(request)
         if review is not None and kv is not None and is_pending(kv.mod_revision):
             # `kv` comes from a pending write. A reviewer must not see an object that may never be stored.
@@ -311,7 +311,7 @@ class WriteChain:
         if review is not None:
             await review.validate()
             # `PodSeries` checks this flag, and makes no preadmitted copies of a reviewed pod.
-            request.is_reviewed = True
+            request.skips_reviewers = True
         if is_large:
             await yield_if_due(for_response=True)
         # Kubernetes raises some errors only after admission, such as for a create with a resourceVersion.

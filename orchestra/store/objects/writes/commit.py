@@ -218,9 +218,9 @@ class Committer:
         for comparisons in request.preconditions.values():
             compare += comparisons
         read_on_failure = [key]
-        extra_ops = reservations.released
+        extra_ops = reservations.unconditional_ops
         # With nothing acquired, `reservations.compare` equals its `preconditions`, and `ops` equals
-        # `released`. The `else` branch only saves computing them.
+        # `unconditional_ops`. The `else` branch only saves computing them.
         if reservations.acquired:
             read_on_failure += reservations.keys
             compare += reservations.compare

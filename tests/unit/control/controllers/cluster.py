@@ -62,7 +62,7 @@ class World:
         self.pods.subscribe(lambda old, new: self._seen(new))
         self.informers.of(NODE).subscribe(lambda old, new: self._node_seen())
         self.supervisor.start("informers", self.informers.run)
-        self.supervisor.start("definitions", self.objects.defined.run)
+        self.supervisor.start("definitions", self.objects.crd_cache.run)
         self.group.start(self.supervisor)
         self.supervisor.start("agents", self._run_pods)
         await self.informers.wait_synced()

@@ -246,7 +246,7 @@ async def leading(pool="", acme=None) -> AsyncIterator[Leader]:
     )
     await leader.objects.create(ranges.service_cidr())
     async with Supervisor("test") as tasks:
-        tasks.start("definitions", leader.objects.defined.run)
+        tasks.start("definitions", leader.objects.crd_cache.run)
         tasks.start("leader", leader.runner.run)
         await leader.lead()
         await until(lambda: leader.runner.control_plane.informers.of(INGRESS_CLASS).list())

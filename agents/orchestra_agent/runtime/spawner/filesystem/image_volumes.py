@@ -31,16 +31,16 @@ _FILES_MAX = 10_000
 _KERNEL_DIRECTORIES = ("/proc/", "/sys/", "/dev/")
 
 
-def make(config: ProcessConfig, upper: str, others: Sequence[MountSpec]) -> list[MountSpec]:
+def make(config: ProcessConfig, writable_layer: str, others: Sequence[MountSpec]) -> list[MountSpec]:
     """Creates an empty directory for each VOLUME where the pod mounts nothing. Raises: OSError.
 
-    Despite its name, `upper` is the parent of the container's overlayfs upperdir and workdir. The new
-    directories are created beside those two. `others` are the pod's own mounts.
+    They are created in `writable_layer`, beside overlayfs's upperdir and workdir.
+    `others` are the pod's own mounts.
     """
     taken = {mount.target for mount in others}
     mounts = []
     for number, path in enumerate(config["image_volumes"]):
-        folder = f"{upper}/volume-{number}"
+        folder = f"{writable_layer}/volume-{number}"
         mount = MountSpec(source=folder, target=path, read_only=False, volume=folder, kind=KIND)
         # In a container without an image, mount points are created differently.
         mount.in_image = True

@@ -133,7 +133,7 @@ class ClusterLookups:
     # Without one, Gateways are served on the nodes' own addresses.
     has_pool: Callable[[], bool]
     # Whether this is one of the Services that Orchestra creates to expose the nodes' HTTP proxy.
-    is_proxy_service: Callable[[core.Service], bool]
+    is_front_service: Callable[[core.Service], bool]
     # Returns the key ca.crt of a ConfigMap or a Secret. The result is empty if the object has no such key,
     # and None if the object does not exist.
     ca_file: Callable[[ResourceRef], bytes | None]
@@ -167,7 +167,7 @@ class PlanInputs:
             raise UnresolvedReference(
                 "InvalidKind", f'The Service "{name}" is an ExternalName, which is not supported'
             )
-        if self._cluster.is_proxy_service(service):
+        if self._cluster.is_front_service(service):
             # A request that loops would use up the proxy's connections.
             raise UnresolvedReference("InvalidKind", f'The Service "{name}" leads back to the proxy')
         return service

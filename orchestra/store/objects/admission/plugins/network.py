@@ -61,7 +61,8 @@ class ServiceAllocation(Plugin["core.Service"]):
         if request.removes:
             old = request.existing
             request.reservations += ReservationSet(
-                released=release_node_ports(old) + await self._addresses.release(old, addresses_of(old))
+                unconditional_ops=release_node_ports(old)
+                + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
             # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes.

@@ -64,7 +64,7 @@ class PolicyReview:
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
             # A master that has just started may not know the kind yet.
-            await self._objects.defined.catch_up()
+            await self._objects.crd_cache.catch_up()
         params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
         if policy.spec.HasField("paramKind") and params_form is None:
             # Go prints a GroupVersionKind of the core group with a leading slash.

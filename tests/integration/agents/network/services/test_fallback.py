@@ -47,7 +47,7 @@ class Node:
                 discovery.EndpointSlice(metadata=meta, ports=ports, endpoints=endpoints)
             )
         await self.proxy.sync()
-        return next(((place.host, place.port) for place, _ in self.services.places(service)), None)
+        return next(((place.host, place.port) for place, _ in self.services.proxy_ports(service)), None)
 
     async def aclose(self) -> None:
         self._task.cancel()
@@ -198,7 +198,7 @@ async def test_services_keep_their_places_when_the_fallback_is_turned_on_again(t
     try:
         for order in (services, services[::-1]):
             fallback.turn_on(runtime, (), "cluster.local")
-            places.append({each.metadata.name: fallback.places(each) for each in order})
+            places.append({each.metadata.name: fallback.proxy_ports(each) for each in order})
             fallback.turn_off()
     finally:
         await runtime.close(stop=True)

@@ -46,7 +46,7 @@ class SleepyNode(Node):
         self.proxy.catalog.set_service(service)
         self.proxy.catalog.set_slice(listed)
         await self.proxy.sync()
-        return self.services.places(service)[0][0].host, self.port
+        return self.services.proxy_ports(service)[0][0].host, self.port
 
     async def woken(self) -> list[str]:
         found = []

@@ -52,13 +52,13 @@ async def use_a_definition(rest, number: int) -> None:
     await good(rest, "PATCH", f"{definition.path}/status", {"status": status}, MERGE)
     await good(rest, "POST", obj.collection, obj.manifest)
     await good(rest, "PATCH", definition.path, {"spec": {"names": {"shortNames": ["a"]}}}, MERGE)
-    await rest.objects.defined.catch_up()
+    await rest.objects.crd_cache.catch_up()
     await good(rest, "GET", f"/openapi/v3/apis/{GROUP}/v1")
     assert (await rest.ask("POST", obj.collection, obj.manifest)).status == 409
     await good(rest, "DELETE", obj.path)
     await good(rest, "DELETE", definition.path)
     await good(rest, "PATCH", definition.path, {"metadata": {"finalizers": None}}, MERGE)
-    await rest.objects.defined.catch_up()
+    await rest.objects.crd_cache.catch_up()
 
 
 async def use_admission(rest, number: int) -> None:

@@ -36,8 +36,8 @@ async def established(world, definition=None):
     """Returns the form in which the objects are stored."""
     name = (await world.objects.create(definition or crd())).metadata.name
     stored = await world.until(CRD, "", name, lambda now: is_condition_true(now, ESTABLISHED))
-    await world.objects.defined.catch_up()
-    return world.objects.kinds.definition(world.objects.defined.kind_of(stored)).storage
+    await world.objects.crd_cache.catch_up()
+    return world.objects.kinds.definition(world.objects.crd_cache.kind_of(stored)).storage
 
 
 async def conditions(world, name=NAME):
@@ -149,8 +149,8 @@ async def test_another_master_serves_a_kind_at_once(world):
 
 async def test_a_master_that_lags_creates_nothing_for_a_deleted_definition(world):
     form, lagging, later = await established(world), other_master(world), other_master(world)
-    await lagging.defined.catch_up()
-    await later.defined.catch_up()
+    await lagging.crd_cache.catch_up()
+    await later.crd_cache.catch_up()
     held = custom(form, "held")
     held.metadata.finalizers.append("example.com/hold")
     await world.objects.create(held)
@@ -213,7 +213,7 @@ async def test_a_namespace_takes_along_the_objects_of_a_kind_that_the_leader_has
     await world.objects.create(samples.namespace("shop"))
     await world.objects.create(crd())
     await world.settle()
-    await (other := other_master(world)).defined.catch_up()
+    await (other := other_master(world)).crd_cache.catch_up()
     await other.create(custom(other.kinds.definition(WIDGET).storage, "a", "shop"))
     assert WIDGET not in world.objects.kinds
     await other.delete(NAMESPACE, "", "shop")
@@ -259,7 +259,7 @@ async def test_a_dead_webhook_does_not_hold_up_the_deletion_of_a_definition(worl
 
 async def test_a_master_that_lags_writes_by_the_newest_schema(world):
     form, lagging = await established(world), other_master(world)
-    await lagging.defined.catch_up()
+    await lagging.crd_cache.catch_up()
     schema = {"type": "object", "properties": {"size": {"type": "integer", "maximum": 1}}}
     await world.objects.patch(
         CRD, "", NAME, "merge", json.dumps({"spec": {"versions": [version(schema=schema)]}}).encode()

@@ -16,7 +16,7 @@ from functools import partial
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.storage.plans.copies.model import (
     CopyStep,
-    RunJob,
+    RunCopyCommands,
     VolumeEvent,
     VolumeObserved,
     Wait,
@@ -27,8 +27,8 @@ from orchestra.objects.volumes.copies import BEFORE_CONVERSION, COPY_FOLDER, REP
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
-def job_of(node: str) -> str:
-    """Returns the `RunJob.job` for a node's chores: the key under which their failures are counted."""
+def failure_key_of(node: str) -> str:
+    """Returns the key under which the failures of a node's chores are counted."""
     return f"chore/{node}"
 
 
@@ -36,7 +36,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the step for the first chore that can be done now, or how long to wait."""
     wake_times_ns = []
     for chore in observed.copies().chores:
-        step = observed.run_or_wait(_job_for(observed, chore))
+        step = observed.run_or_wait(_step_for(observed, chore))
         if not isinstance(step, Wait):
             return step
         if step.until_ns is not None:
@@ -46,10 +46,10 @@ def plan(observed: VolumeObserved) -> CopyStep:
 
 def required_nodes(observed: VolumeObserved, chore: Cleanup) -> list[str]:
     """Returns the nodes that must be connected for a chore."""
-    return _job_for(observed, chore).nodes
+    return _step_for(observed, chore).nodes
 
 
-def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
+def _step_for(observed: VolumeObserved, chore: Cleanup) -> RunCopyCommands:
     is_elsewhere = chore.node != observed.node
     # RETIRE renames the node's DATA_FOLDER to `target`. REMOVE deletes `folders`, and reports whether
     # `target` exists.
@@ -66,8 +66,8 @@ def _job_for(observed: VolumeObserved, chore: Cleanup) -> RunJob:
     # A scheduler that had not yet seen the volume's move may have bound a pod to the old node, where it would
     # never start. Such pods are deleted.
     stranded = [pod for pod in observed.pods if pod.spec.nodeName == chore.node and not is_deleting(pod)]
-    return RunJob(
-        job=job_of(chore.node),
+    return RunCopyCommands(
+        failure_key=failure_key_of(chore.node),
         commands=commands,
         on_success=partial(_finish_chore, observed, chore),
         pods=stranded if is_elsewhere else (),

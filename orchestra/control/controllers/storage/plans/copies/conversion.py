@@ -20,7 +20,7 @@ from orchestra.control.controllers.storage.plans.copies import cleanup, mirror_s
 from orchestra.control.controllers.storage.plans.copies.model import (
     CopyStep,
     DeletePods,
-    RunJob,
+    RunCopyCommands,
     VolumeObserved,
     Write,
 )
@@ -112,7 +112,7 @@ def _copy(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     else:
         commands = observed.copy_commands(observed.node, DATA_FOLDER, observed.node, MIRRORED_DATA_FOLDER)
         on_success = partial(_record_copy, copies, task)
-    return observed.run_or_wait(RunJob(tasks.job_of(task), [commands], on_success))
+    return observed.run_or_wait(RunCopyCommands(tasks.failure_key_of(task), [commands], on_success))
 
 
 def _why_no_copies(observed: VolumeObserved, mirror: Mirror) -> str:
@@ -176,7 +176,9 @@ def _finish(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     if outdated:
         return DeletePods(outdated)
     # The hold does not wait for a chore that is held up. The node itself starts no pod on the plain folder.
-    is_chore_due = observed.is_connected(task.node) and cleanup.job_of(task.node) not in observed.failures
+    is_chore_due = (
+        observed.is_connected(task.node) and cleanup.failure_key_of(task.node) not in observed.failures
+    )
     if is_chore_due and any(chore.node == task.node and chore.keep for chore in copies.chores):
         return mirror_state.check_again(observed)
     return tasks.succeed(copies, task, "VolumeConverted", "is mirrored")

@@ -19,7 +19,7 @@ from typing import Final
 from orchestra.control.controllers.storage.plans.copies import tasks
 from orchestra.control.controllers.storage.plans.copies.model import (
     CopyStep,
-    RunJob,
+    RunCopyCommands,
     VolumeEvent,
     VolumeObserved,
     Wait,
@@ -34,7 +34,7 @@ from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 # The key under which `VolumeObserved.failures` counts the failures of copying a replica to another node.
-_RELOCATION_JOB: Final = "relocation"
+_RELOCATION_FAILURE_KEY: Final = "relocation"
 
 
 def plan(observed: VolumeObserved) -> CopyStep:
@@ -195,7 +195,9 @@ def _relocate_replica(observed: VolumeObserved, copies: Copies, node: str) -> Co
     commands = observed.copy_commands(
         sender=copies.replica.node, source=COPY_FOLDER, receiver=node, target=COPY_FOLDER
     )
-    return observed.run_or_wait(RunJob(_RELOCATION_JOB, [commands], partial(_record_relocation, copies)))
+    return observed.run_or_wait(
+        RunCopyCommands(_RELOCATION_FAILURE_KEY, [commands], partial(_record_relocation, copies))
+    )
 
 
 def _record_relocation(copies: Copies, result: CopyResult) -> Write:

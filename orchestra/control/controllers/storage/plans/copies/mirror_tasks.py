@@ -89,7 +89,7 @@ def _plan_restore(observed: VolumeObserved, copies: Copies, task: Task) -> CopyS
 
 def _install(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     """Plans the stage INSTALLING of a restore. The volume's node is the task's node by now."""
-    failures = observed.failures.get(tasks.job_of(task))
+    failures = observed.failures.get(tasks.failure_key_of(task))
     if failures is not None and record.NO_ROOM in failures.message:
         # After this error, the node has undone the install.
         return tasks.give_up(observed, failures.message)

@@ -5,8 +5,6 @@ See docs/how-to/volume-copies.md. The plans use these terms:
 - The *record* (`Copies`) is an annotation of the PersistentVolume. It lists the snapshots, the replica, the
   pending clean-up, and the current *task*: a move, a snapshot, a restore or a failover.
 - The *replica* is a periodic copy on a second node, for a volume whose StorageClass asks for that.
-- A *job* (no Kubernetes Job) is a sequence of commands for the agents. Failures and the back-off are tracked
-  by the job's name, such as "replica" or "task/ID".
 
 Times named *_ns are monotonic.
 """
@@ -51,7 +49,7 @@ Commands = Sequence[tuple[str, CopyCommand]]
 
 
 class ConsecutiveFailures(NamedTuple):
-    """The consecutive failures of one job. They decide when it is retried, and when it is given up."""
+    """The consecutive failures of one step. They decide when it is retried, and when it is given up."""
 
     # The message of the last failure.
     message: str
@@ -129,11 +127,11 @@ class DeletePods:
 
 
 @dataclass(frozen=True, slots=True)
-class RunJob:
+class RunCopyCommands:
     """A step that has agents run commands, and then stores the outcome."""
 
-    # The key under which `VolumeObserved.failures` has the failures of these commands.
-    job: str
+    # The key under which `VolumeObserved.failures` has these commands' failures, such as "task/ID".
+    failure_key: str
     # The groups of commands, which run one after the other.
     commands: Sequence[Commands]
     # Turns the result of the last command into the write that records it.
@@ -147,7 +145,7 @@ class RunJob:
         return [node for commands in self.commands for node, _ in commands]
 
 
-CopyStep = Wait | Write | DeletePods | RunJob
+CopyStep = Wait | Write | DeletePods | RunCopyCommands
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +179,7 @@ class VolumeObserved:
     # The fencing timeout: how long an agent may keep running pods annotated orchestra.dev/at-most-one: "true"
     # without contact to a master. It then stops them, so that they can be replaced.
     lease_ns: int
-    # The consecutive failures, by job.
+    # The consecutive failures, by `RunCopyCommands.failure_key`.
     failures: Mapping[str, ConsecutiveFailures] = field(default_factory=dict)
     # When the last replication under this leading master finished. None if there has been none.
     replicated_ns: int | None = None
@@ -284,11 +282,11 @@ class VolumeObserved:
         sending = self.command(sender, CopyCommand.SEND, source=source, target=target)
         return [*sending, *self.command(receiver, CopyCommand.RECEIVE, target=target)]
 
-    def run_or_wait(self, run: RunJob) -> CopyStep:
+    def run_or_wait(self, run: RunCopyCommands) -> CopyStep:
         """Returns `run` if its nodes are connected and its back-off is over, and otherwise a Wait."""
         if not self.is_connected(*run.nodes):
             return Wait()
-        failures = self.failures.get(run.job)
+        failures = self.failures.get(run.failure_key)
         return Wait(failures.retry_at_ns) if failures and failures.retry_at_ns > self.now_ns else run
 
     def new_snapshot(self, name: str, node: str, task: str) -> Copy:

@@ -21,7 +21,7 @@ from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.controllers.storage.plans.copies.model import (
     RECONNECT_GRACE_NS,
     CopyStep,
-    RunJob,
+    RunCopyCommands,
     VolumeEvent,
     VolumeObserved,
     Wait,
@@ -35,7 +35,7 @@ from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 # The key in `observed.failures` under which consecutive failed replications are counted.
-JOB: Final = "replica"
+FAILURE_KEY: Final = "replica"
 _ZONE: Final = "topology.kubernetes.io/zone"
 # Each pod that ends triggers a final copy. While other pods still use the volume, that copy starts no sooner
 # than this long after the previous one, unless the regular interval is shorter.
@@ -104,7 +104,7 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     if step := _place_replica(observed, copies):
         return step
     node = copies.replica_node
-    failures = observed.failures.get(JOB)
+    failures = observed.failures.get(FAILURE_KEY)
     if failures and not copies.problem and failures.tries > 1:
         return _report_problem(copies, failures.message)
     if any(chore.node == node for chore in copies.chores):
@@ -121,8 +121,10 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         # Too many other volumes are being replicated at the moment.
         return Wait(observed.now_ns + NS_PER_SECOND)
     commands = observed.copy_commands(observed.node, DATA_FOLDER, node, COPY_FOLDER)
-    job = RunJob(job=JOB, commands=[commands], on_success=partial(_record_replica, observed, copies))
-    return observed.run_or_wait(job)
+    step = RunCopyCommands(
+        failure_key=FAILURE_KEY, commands=[commands], on_success=partial(_record_replica, observed, copies)
+    )
+    return observed.run_or_wait(step)
 
 
 def _report_problem(copies: Copies, problem: str) -> CopyStep:

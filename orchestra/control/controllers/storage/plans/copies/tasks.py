@@ -28,7 +28,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     RECONNECT_GRACE_NS,
     CopyStep,
     DeletePods,
-    RunJob,
+    RunCopyCommands,
     VolumeEvent,
     VolumeObserved,
     Wait,
@@ -96,8 +96,8 @@ def supervise(
     return None
 
 
-def job_of(task: Task) -> str:
-    """Returns the name of the task's RunJob steps. `observed.failures` counts their failures under it."""
+def failure_key_of(task: Task) -> str:
+    """Returns the key under which the failures of a task's commands are counted."""
     return f"task/{task.id}"
 
 
@@ -134,7 +134,9 @@ def problem_of(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[st
             timeout_ns = NODE_TIMEOUT_NS if task.stage == record.COPYING else NODE_TIMEOUT_ON_HOLD_NS
             return f'node "{node}" is not connected', lost_ns + timeout_ns
     # A failure of the chores on the task's node also counts as a problem of the task.
-    failures = observed.failures.get(job_of(task)) or observed.failures.get(cleanup.job_of(task.node))
+    failures = observed.failures.get(failure_key_of(task)) or observed.failures.get(
+        cleanup.failure_key_of(task.node)
+    )
     if failures is None:
         return "", None
     is_permanent = failures.agent_errors >= AGENT_ERRORS_MAX or failures.tries >= TRIES_MAX
@@ -236,7 +238,9 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
             task.node, verb, task=task.id, source=_incoming_folder(task), target=folder
         )
         return observed.run_or_wait(
-            RunJob(job_of(task), [commands], partial(_record_install, observed, copies, task))
+            RunCopyCommands(
+                failure_key_of(task), [commands], partial(_record_install, observed, copies, task)
+            )
         )
     if task.ready == task.stage:
         # Volumes that move together enter each stage together, so wait while this one is ahead of the others.
@@ -255,7 +259,7 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         target = ""
     commands = observed.copy_commands(source.node, source.folder, task.node, target)
     return observed.run_or_wait(
-        RunJob(job_of(task), [commands], partial(_record_copy, observed, copies, task))
+        RunCopyCommands(failure_key_of(task), [commands], partial(_record_copy, observed, copies, task))
     )
 
 

@@ -11,7 +11,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     ColocationGroup,
     ConsecutiveFailures,
     DeletePods,
-    RunJob,
+    RunCopyCommands,
     VolumeObserved,
     Write,
 )
@@ -245,17 +245,17 @@ class MirrorWorld:
             self.pod.metadata.deletionTimestamp.seconds = 1
         elif isinstance(step, Write):
             self.write(volume, step)
-        elif isinstance(step, RunJob):
+        elif isinstance(step, RunCopyCommands):
             try:
                 results = [self.obey(volume, commands) for commands in step.commands]
             except KeyError as error:
                 fault = f"{error} is missing"
-            tries = volume.failures.pop(step.job, ConsecutiveFailures("", 0, 0, 0)).tries + 1
+            tries = volume.failures.pop(step.failure_key, ConsecutiveFailures("", 0, 0, 0)).tries + 1
             if fault:
-                volume.failures[step.job] = ConsecutiveFailures(fault, self.now, tries, tries)
+                volume.failures[step.failure_key] = ConsecutiveFailures(fault, self.now, tries, tries)
             else:
                 self.write(volume, step.on_success(results[-1]))
-                volume.replicated_ns = self.now if step.job == "replica" else volume.replicated_ns
+                volume.replicated_ns = self.now if step.failure_key == "replica" else volume.replicated_ns
 
     def tick(self):
         self.now += 2 * S

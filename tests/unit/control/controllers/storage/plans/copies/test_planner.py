@@ -11,7 +11,7 @@ import pytest
 from orchestra.control.controllers.storage.plans.copies.model import (
     ConsecutiveFailures,
     DeletePods,
-    RunJob,
+    RunCopyCommands,
     VolumeObserved,
     Wait,
     Write,
@@ -126,7 +126,7 @@ class World:
             self.pod.metadata.deletionTimestamp.seconds = 1
         elif isinstance(step, Write):
             self.write(step)
-        elif isinstance(step, RunJob):
+        elif isinstance(step, RunCopyCommands):
             self.run(step, fault)
         kept = {row for disk in self.disks.values() for rows in disk.values() for row in rows}
         assert len(kept) == self.rows, "data was deleted unasked"
@@ -137,12 +137,12 @@ class World:
             results = [self.obey(commands) for commands in step.commands if fault != "before"]
         except KeyError as error:
             fault = f"{error} is missing"
-        tries = self.troubles.pop(step.job, ConsecutiveFailures("", 0, 0, 0)).tries + 1
+        tries = self.troubles.pop(step.failure_key, ConsecutiveFailures("", 0, 0, 0)).tries + 1
         if fault:
-            self.troubles[step.job] = ConsecutiveFailures(fault, self.now, tries, tries)
+            self.troubles[step.failure_key] = ConsecutiveFailures(fault, self.now, tries, tries)
         else:
             self.write(step.on_success(results[-1]))
-            self.copied = self.now if step.job == "replica" else self.copied
+            self.copied = self.now if step.failure_key == "replica" else self.copied
 
     def settle(self):
         for _ in range(6):
@@ -190,7 +190,7 @@ def test_no_fault_loses_a_row_and_the_record_ends_equal_to_the_disks():
 
 def deletes_what_it_should_keep(seen):
     step = plan(seen)
-    if isinstance(step, RunJob) and step.commands[0][0][1].verb == CopyCommand.RETIRE:
+    if isinstance(step, RunCopyCommands) and step.commands[0][0][1].verb == CopyCommand.RETIRE:
         return replace(
             step, commands=[seen.command(step.commands[0][0][0], CopyCommand.REMOVE, folders=["data"])]
         )
@@ -246,7 +246,7 @@ def test_the_old_node_keeps_its_data_if_the_new_one_has_lost_it():
         world.live()
         world.step()
     world.disks["n2"].clear()
-    assert isinstance(world.step(), RunJob)
+    assert isinstance(world.step(), RunCopyCommands)
     assert "data" in world.disks["n1"]
 
 
@@ -255,7 +255,7 @@ def test_the_replica_of_an_unchanged_volume_writes_nothing_to_the_store():
     world.settle()
     before = world.volume.metadata.resourceVersion
     world.now += 61 * S
-    assert isinstance(world.step(), RunJob)
+    assert isinstance(world.step(), RunCopyCommands)
     assert world.volume.metadata.resourceVersion == before
 
 
