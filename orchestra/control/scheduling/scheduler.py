@@ -369,7 +369,7 @@ class Scheduler(Actor):
             return True
         # The pod has to wait. If it waits for its volumes or its victims, it stays reserved on the node.
         # `cache.retry_after_changes` retries a pod once it fits a node. But its check does not cover volumes
-        # (`claim_constraints`), NetworkPolicies (`policy`) or preemption. Such a pod is instead
+        # (`claim_constraints`), NetworkPolicies (`policy`) or preemption. A pod that depends on those is
         # retried by `queue.retry_unschedulable`, after every change that might help.
         is_retried_by_cache = (
             rejected_shape is not None
