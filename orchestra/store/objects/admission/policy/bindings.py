@@ -33,7 +33,7 @@ class ParameterSource(Protocol):
     """Reads the objects that bindings name in `paramRef`. ObjectStore implements it."""
 
     @property
-    def defined(self) -> DefinitionTracker:
+    def crd_cache(self) -> DefinitionTracker:
         """Lets admission wait for a paramKind that is a custom kind which this server has not loaded yet."""
 
     async def get(self, kind: Kind, namespace: str, name: str) -> ApiObject:
