@@ -66,7 +66,7 @@ class CustomRepresentation(ObjectRepresentation):
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
-        return replace(super().write_options(request), strict=True, view=self.version)
+        return replace(super().write_options(request), strict=True, resource=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
         if subresource and not (subresource == "status" and self.version.has_status):
@@ -143,15 +143,15 @@ class CustomRepresentation(ObjectRepresentation):
         return await run_in_thread_if_long(is_long, convert)
 
     async def encode_events(self, events: Sequence[ObjectEvent]) -> Sequence[bytes]:
-        # `event.forms` is a cache of the event's encodings, so all watches with this key share the work.
+        # `event.encodings` is a cache of the event's encodings, so all watches with this key share the work.
         # `serial` identifies this version object, which is replaced when its CRD is reloaded.
         key = f"grpc {self.version.serial} {self._as_struct}"
-        missing = [event for event in events if key not in event.forms]
+        missing = [event for event in events if key not in event.encodings]
         for event, encoded in zip(
             missing, await self.convert_items([each.encoded() for each in missing]), strict=True
         ):
-            event.forms[key] = wire.encode_event(self.kind, event.type, encoded)
-        return [event.forms[key] for event in events]
+            event.encodings[key] = wire.encode_event(self.kind, event.type, encoded)
+        return [event.encodings[key] for event in events]
 
     def _to_api_message(self, obj: custom.CustomObject) -> api.CustomObject:
         message = api.CustomObject(api_version=obj.apiVersion, kind=obj.kind, metadata=obj.metadata)

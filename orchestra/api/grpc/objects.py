@@ -105,7 +105,7 @@ class ObjectsService:
             labels=labels,
             fields=fields,
             continue_=getattr(request, "continue"),
-            form=representation.version,
+            resource=representation.version,
         )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)
         if page.continue_:
@@ -129,7 +129,7 @@ class ObjectsService:
             labels=labels,
             fields=fields,
             revision=revision,
-            form=representation.version,
+            resource=representation.version,
         ) as watch:
             async for batch in watch:
                 for response in encoder.responses(batch, await representation.encode_events(batch.events)):

@@ -25,7 +25,7 @@ _FIELD_1_TAG: Final = b"\x0a"
 _FIELD_2_TAG: Final = b"\x12"
 # WatchResponse.initial_events_end (field 3) with the value true.
 _INITIAL_END: Final = b"\x18\x01"
-# The key of the gRPC encoding in `ObjectEvent.forms`.
+# The key of the gRPC encoding in `ObjectEvent.encodings`.
 _CACHE_KEY: Final = "grpc"
 # The first three bytes of a WatchEvent: the tag (0x08) and value of `type`, and the tag of `object`.
 _EVENT_HEADS: Final = {
@@ -57,8 +57,8 @@ def response_with_object(envelope: bytes, rest: Message) -> bytes:
 
 def watch_event(kind: Kind, event: ObjectEvent) -> bytes:
     """Returns one element of `api.WatchResponse.events`, with its tag. It is encoded once for all watches."""
-    if (encoded := event.forms.get(_CACHE_KEY)) is None:
-        encoded = event.forms[_CACHE_KEY] = encode_event(kind, event.type, event.encoded())
+    if (encoded := event.encodings.get(_CACHE_KEY)) is None:
+        encoded = event.encodings[_CACHE_KEY] = encode_event(kind, event.type, event.encoded())
     return encoded
 
 

@@ -158,7 +158,7 @@ class ExtensionChecks:
             each
             for each in self._objects.kinds.resources()
             if any(
-                rule.matches_form(each) and rule.matches_operation("CREATE", each.plural, subresource="")
+                rule.matches_resource(each) and rule.matches_operation("CREATE", each.plural, subresource="")
                 for rule in hook.rules
             )
         )

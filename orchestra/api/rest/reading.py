@@ -106,7 +106,7 @@ class ReadHandlers:
             exact=exact,
             # A continue token expires after five minutes, even if its revision has not been compacted.
             expiring=True,
-            form=renderer.conversion_target,
+            resource=renderer.conversion_target,
             **selector_arguments(call),
         )
         metadata = meta.ListMeta(resourceVersion=str(page.revision), remainingItemCount=page.remaining)

@@ -1,7 +1,7 @@
 """The REST handler for watches: a stream of events, over plain HTTP or a WebSocket.
 
 The store delivers events in batches. A batch without events only reports the revision that the watch has
-reached, which may be sent as a bookmark. All watchers of a change share one `ObjectEvent`, whose `forms`
+reached, which may be sent as a bookmark. All watchers of a change share one `ObjectEvent`, whose `encodings`
 caches the event in each response format, so that watchers with the same format share the work.
 """
 
@@ -83,7 +83,7 @@ class WatchHandler:
             call.target.namespace,
             revision=revision,
             initial=initial,
-            form=renderer.conversion_target,
+            resource=renderer.conversion_target,
             **selector_arguments(call),
         ) as watch:
             await _stream(call, renderer.response_format, lambda send: events.send(watch, send, seconds))
@@ -120,7 +120,7 @@ class _EventSender:
         self._renderer = renderer
         self._kind = call.resource.stored
         self._format = renderer.response_format._replace(pretty=False)
-        # This watch's key in `ObjectEvent.forms`. It is a string, because a string caches its hash.
+        # This watch's key in `ObjectEvent.encodings`. It is a string, because a string caches its hash.
         # `resource.serial` is a number that changes with each change of a CustomResourceDefinition.
         self._cache_key = sys.intern(
             repr((*self._format, call.resource.api_version, call.resource.serial, renderer.included))
@@ -176,7 +176,7 @@ class _EventSender:
         if size > LARGE_OBJECT_BYTES:
             return True
         # The estimate reads the whole object, so only the first watcher makes it.
-        if size <= _SHORT_OBJECT_BYTES or self._cache_key in event.forms:
+        if size <= _SHORT_OBJECT_BYTES or self._cache_key in event.encodings:
             return False
         return estimate_work_bytes(event.value) > _MANY_VALUES_WORK_BYTES
 
@@ -185,15 +185,15 @@ class _EventSender:
         if self._format.as_kind == TABLE:
             return await compute_in_thread(lambda: list(self._encode_batch(batch)), queue_name="encoding")
         for event in batch.events:
-            if self._is_slow_to_encode(event) and self._cache_key not in event.forms:
+            if self._is_slow_to_encode(event) and self._cache_key not in event.encodings:
                 await compute_in_thread(partial(self._encode_cached, event), queue_name="encoding")
         return self._encode_batch(batch)
 
     def _encode_cached(self, event: ObjectEvent) -> bytes:
         """Returns an event in this watch's format, from the cache that watchers share if possible."""
-        encoded: bytes | None = event.forms.get(self._cache_key)
+        encoded: bytes | None = event.encodings.get(self._cache_key)
         if encoded is None:
-            encoded = event.forms[self._cache_key] = self._encode_event(event.type, event.encoded())
+            encoded = event.encodings[self._cache_key] = self._encode_event(event.type, event.encoded())
         return encoded
 
     def _encode_batch(self, batch: ObjectBatch) -> Iterator[bytes]:
@@ -202,7 +202,7 @@ class _EventSender:
         for event in batch.events:
             if is_table:
                 yield self._encode_table_cached(event)
-            elif (encoded := event.forms.get(key)) is not None:
+            elif (encoded := event.encodings.get(key)) is not None:
                 yield encoded
             else:
                 yield self._encode_cached(event)
@@ -213,14 +213,14 @@ class _EventSender:
         """Returns an event as a Table. Its row shows ages, so it is cached only for the current second."""
         if not self._has_sent_columns:
             return self._encode_table(event.type, event.encoded())
-        forms = event.forms
+        encodings = event.encodings
         key = self._cache_key
         second = b"%d" % asyncio.get_running_loop().time()
         # The entry (key, "second") records the second in which the entry `key` was rendered.
-        if forms.get((key, "second")) != second:
-            forms[key] = self._encode_table(event.type, event.encoded())
-            forms[key, "second"] = second
-        return forms[key]
+        if encodings.get((key, "second")) != second:
+            encodings[key] = self._encode_table(event.type, event.encoded())
+            encodings[key, "second"] = second
+        return encodings[key]
 
     def _encode_event(self, event_type: str, encoded: bytes) -> bytes:
         object_type = self._renderer.type

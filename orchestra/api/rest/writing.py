@@ -334,7 +334,7 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
         unknown_fields=validation,
         warn=call.warn,
         # The API group and version in which the store interprets a patch. The stored version may differ.
-        view=resource,
+        resource=resource,
         parameters=parameters,
         hidden_annotations=hidden,
     )

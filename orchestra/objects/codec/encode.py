@@ -24,11 +24,11 @@ from orchestra.objects.times import format_duration, format_micros, format_secon
 
 # Converts a field's protobuf value to JSON. None means that the value needs no conversion.
 _Convert: TypeAlias = Callable[[Any], Any] | None
-# A "form" decides which fields the JSON has:
+# Which fields the JSON has:
 # - "set": the fields that are set in the message.
 # - "required": those, and also the unset fields that Kubernetes' OpenAPI schema requires.
 # - "served": exactly the fields that kube-apiserver would write.
-_Form: TypeAlias = Literal["set", "required", "served"]
+_Mode: TypeAlias = Literal["set", "required", "served"]
 # A StatefulSet's field. Unlike other nested objects, Kubernetes writes its items with apiVersion and kind.
 FIELD_WITH_TYPE_META = "volumeClaimTemplates"
 # Serializes a JSON value to text without spaces, as the API sends it. Unlike `json.dumps`, it does not hold
@@ -37,7 +37,7 @@ compact = large_json.encoder(ensure_ascii=False)
 
 
 class _Encoder:
-    """Encodes the messages of one type in one form."""
+    """Encodes the messages of one type in one mode."""
 
     __slots__ = ("fields", "order", "unset_values")
 
@@ -123,28 +123,28 @@ def value_to_json(shape: Shape, value: Any) -> Any:
     return value if convert is None else convert(value)
 
 
-def _encoder_of(schema: Schema, form: _Form) -> _Encoder:
-    return _encoders[schema, form]
+def _encoder_of(schema: Schema, mode: _Mode) -> _Encoder:
+    return _encoders[schema, mode]
 
 
-def _new_encoder(key: tuple[Schema, _Form]) -> _Encoder:
+def _new_encoder(key: tuple[Schema, _Mode]) -> _Encoder:
     return _CustomObjectEncoder() if key[0].is_custom else _Encoder()
 
 
-def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
-    schema, form = key
-    served = form == "served"
+def _initialize_encoder(key: tuple[Schema, _Mode], encoder: _Encoder) -> None:
+    schema, mode = key
+    served = mode == "served"
     for number, field in schema.direct.items():
         # Kubernetes leaves out 0, "" and false (`omitempty`), with two exceptions: fields that are pointers
         # in its Go structs, and fields that it writes even when they are unset (`always_written`).
         is_go_pointer = not field.plain
         omits_zero = served and not is_go_pointer and not field.always_written
-        encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, form))
+        encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, mode))
     encoder.order = tuple(schema.by_name)
     encoder.unset_values = tuple(
-        (field.name, _zero_factory(field, form))
+        (field.name, _zero_factory(field, mode))
         for field in schema
-        if (field.always_written if served else form == "required" and field.required)
+        if (field.always_written if served else mode == "required" and field.required)
     )
 
 
@@ -153,8 +153,8 @@ def _initialize_encoder(key: tuple[Schema, _Form], encoder: _Encoder) -> None:
 _encoders = RecursiveMemo(_new_encoder, _initialize_encoder)
 
 
-def _converter(field: Field, form: _Form) -> _Convert:
-    single = _item_converter(field, form)
+def _converter(field: Field, mode: _Mode) -> _Convert:
+    single = _item_converter(field, mode)
     if field.is_map:
         # Sorted: protobuf's own order of maps differs from process to process.
         if single is None:
@@ -165,11 +165,11 @@ def _converter(field: Field, form: _Form) -> _Convert:
     return single
 
 
-def _item_converter(field: Field, form: _Form) -> _Convert:
+def _item_converter(field: Field, mode: _Mode) -> _Convert:
     """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
     if field.schema is not None:
-        encode = _encoder_of(field.schema, form).encode
-        if form == "served" and field.name == FIELD_WITH_TYPE_META:
+        encode = _encoder_of(field.schema, mode).encode
+        if mode == "served" and field.name == FIELD_WITH_TYPE_META:
             return lambda claim: {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **encode(claim)}
         return encode
     if field.enum is not None:
@@ -178,7 +178,7 @@ def _item_converter(field: Field, form: _Form) -> _Convert:
     return _CONVERTERS.get(field.shape)
 
 
-def _zero_factory(field: Field, form: _Form) -> Callable[[], Any]:
+def _zero_factory(field: Field, mode: _Mode) -> Callable[[], Any]:
     """Returns a function that creates the JSON value of an unset field."""
     is_go_pointer = not field.plain
     if is_go_pointer and not field.required:
@@ -189,7 +189,7 @@ def _zero_factory(field: Field, form: _Form) -> Callable[[], Any]:
         return list
     if field.schema is not None:
         empty = field.schema.message_type()
-        encoder = _encoder_of(field.schema, form)
+        encoder = _encoder_of(field.schema, mode)
         return lambda: encoder.encode(empty)
     return _ZERO_FACTORIES[field.shape]
 

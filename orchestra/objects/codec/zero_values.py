@@ -3,13 +3,14 @@
 All fields of our protobuf messages distinguish unset from zero. Kubernetes' Go structs do so only for pointer
 fields. A field is "plain" if it is no pointer in Go. Go clients send `workingDir: ""` and `resources: {}`
 even if the object lacked them, and to Kubernetes these mean the same as no value. So one object has many
-equivalent spellings, called its "forms".
+equivalent representations.
 
 - `clear_zeros` removes such zero values from the body of a REST request. Writes through Orchestra's gRPC API
-  skip that step, so a stored object may have any form.
-- `keep_form` keeps a mere change of form from looking like an update. If the stored object has
-  `workingDir: ""` and the new one omits that field, `keep_form` adds `workingDir: ""` to the new one.
-- `same` compares messages regardless of their forms.
+  skip that step, so a stored object may have any representation.
+- `keep_representation` keeps a mere change of representation from looking like an update. If the stored
+  object has `workingDir: ""` and the new one omits that field, `keep_representation` adds `workingDir: ""` to
+  the new one.
+- `same` compares messages regardless of their representations.
 """
 
 from collections.abc import Callable
@@ -130,7 +131,7 @@ _NORMALIZERS: dict[Shape, _Normalize] = {
 
 
 def same(one: Message, other: Message) -> bool:
-    """Whether Kubernetes would find two messages of one type equal, whatever their forms."""
+    """Whether Kubernetes would find two messages of one type equal, whatever their representations."""
     return one == other or _same(schema_of(type(one)), one, other)
 
 
@@ -172,16 +173,16 @@ def _same_value(field: Field, left: Any, right: Any) -> bool:
     return bool(value_to_json(field.shape, left) == value_to_json(field.shape, right))
 
 
-def keep_form(new: Message, old: Message) -> None:
-    """Gives `new`, in place, the form of `old` wherever both mean the same. Its meaning does not change.
+def keep_representation(new: Message, old: Message) -> None:
+    """Gives `new`, in place, the representation of `old` wherever both mean the same.
 
     Afterwards, each part of `new` that is the `same` as in `old` is also equal to it by `==`.
     """
     if new != old:
-        _keep_message_form(schema_of(type(new)), new, old)
+        _keep_message_representation(schema_of(type(new)), new, old)
 
 
-def _keep_message_form(schema: Schema, new: Any, old: Any) -> None:
+def _keep_message_representation(schema: Schema, new: Any, old: Any) -> None:
     for field in _fields_in(schema, new, old):
         name = field.name
         new_value = getattr(new, name)
@@ -190,7 +191,7 @@ def _keep_message_form(schema: Schema, new: Any, old: Any) -> None:
             if new_value == old_value or (field.schema is None and field.shape not in _NORMALIZERS):
                 continue
             for left, right in _pairs(field, new_value, old_value):
-                _keep_value_form(field, left, right)
+                _keep_value_representation(field, left, right)
         elif not _is_comparable_by_value(field, new, old):
             continue
         elif not old.HasField(name):
@@ -199,7 +200,7 @@ def _keep_message_form(schema: Schema, new: Any, old: Any) -> None:
         elif not isinstance(new_value, Message):
             if new_value == old_value:
                 setattr(new, name, old_value)
-        elif _keep_value_form(field, new_value, old_value):
+        elif _keep_value_representation(field, new_value, old_value):
             new_value.SetInParent()
 
 
@@ -215,12 +216,12 @@ def _pairs(field: Field, new_value: Any, old_value: Any) -> list[tuple[Any, Any]
     return [(item, other) for item, other in found if other is not None]
 
 
-def _keep_value_form(field: Field, new_value: Any, old_value: Any) -> bool:
-    """Applies keep_form() to a value that is a message. Returns whether both values are equal now."""
+def _keep_value_representation(field: Field, new_value: Any, old_value: Any) -> bool:
+    """Applies keep_representation() to a message value. Returns whether both values are equal now."""
     if new_value == old_value:
         return True
     if field.schema is not None:
-        _keep_message_form(field.schema, new_value, old_value)
+        _keep_message_representation(field.schema, new_value, old_value)
     elif _same_value(field, new_value, old_value):
         new_value.CopyFrom(old_value)
     return bool(new_value == old_value)

@@ -30,7 +30,7 @@ class CustomDefinition(KindDefinition):
     """
 
     # The versions that have `served: true`. There may be none.
-    forms: Sequence[CustomVersion]
+    served_versions: Sequence[CustomVersion]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, CustomVersion]
     # The version in which objects are stored.
@@ -72,7 +72,9 @@ class CustomDefinition(KindDefinition):
             for entry in spec.versions
         ]
         self.versions = {entry.api_version: entry for entry in versions}
-        self.forms = [each for each, entry in zip(versions, spec.versions, strict=True) if entry.served]
+        self.served_versions = [
+            each for each, entry in zip(versions, spec.versions, strict=True) if entry.served
+        ]
         self.storage = next(
             each for each, entry in zip(versions, spec.versions, strict=True) if entry.storage
         )
@@ -93,7 +95,7 @@ class CustomDefinition(KindDefinition):
         for entry in copies.values():
             entry.definition = weakref.proxy(self)
         self.versions = copies
-        self.forms = [copies[entry.api_version] for entry in self.forms]
+        self.served_versions = [copies[entry.api_version] for entry in self.served_versions]
         self.storage = copies[self.storage.api_version]
 
     def describes(self, crd: apiextensions.CustomResourceDefinition) -> bool:

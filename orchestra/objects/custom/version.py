@@ -20,7 +20,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import AddedKind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.scopes import CustomVersionForm
+from orchestra.objects.ownership.scopes import CustomServedVersion
 from orchestra.objects.syntax.json_values import load_json
 from orchestra.pb import apiextensions, custom
 
@@ -39,7 +39,7 @@ _NULL_ERRORS_MAX: Final = 100
 _serials: Final = count()
 
 
-class CustomVersion(Resource, CustomVersionForm):
+class CustomVersion(Resource, CustomServedVersion):
     """A custom kind in one API version. If `declared` is given, it returns the schema, which `spec` then
     lacks.
     """

@@ -44,41 +44,46 @@ _SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
 }
 
 
-def forms_to_check(
+def resources_to_check(
     spec: admission.ValidatingAdmissionPolicySpec, kinds: Registry
 ) -> tuple[list[Resource], Resource | None]:
-    """Returns up to ten forms that a policy's rules name without wildcards, and the form of its paramKind."""
+    """Returns up to ten resources that a policy's rules name without wildcards, and its paramKind."""
     matched: dict[Resource, None] = {}
     for named_rule in spec.matchConstraints.resourceRules:
         rule = named_rule.ruleWithOperations.rule
-        groups, versions, resources = map(set, (rule.apiGroups, rule.apiVersions, rule.resources))
+        groups, versions, plurals = map(set, (rule.apiGroups, rule.apiVersions, rule.resources))
         matched.update(
-            (form, None)
-            for form in kinds.resources()
-            if form.plural in resources and form.group in groups and form.version in versions
+            (resource, None)
+            for resource in kinds.resources()
+            if resource.plural in plurals and resource.group in groups and resource.version in versions
         )
         if len(matched) >= _KINDS_MAX:
             break
-    forms = sorted(islice(matched, _KINDS_MAX), key=lambda form: (form.group, form.version, form.kind))
-    return forms, kinds.named(spec.paramKind.apiVersion, spec.paramKind.kind)
+    resources = sorted(
+        islice(matched, _KINDS_MAX), key=lambda resource: (resource.group, resource.version, resource.kind)
+    )
+    return resources, kinds.named(spec.paramKind.apiVersion, spec.paramKind.kind)
 
 
 def type_check(
-    spec: admission.ValidatingAdmissionPolicySpec, forms: Sequence[Resource], params: Resource | None
+    spec: admission.ValidatingAdmissionPolicySpec, resources: Sequence[Resource], params: Resource | None
 ) -> admission.TypeChecking:
     """Returns the type warnings for a policy's validations. This is slow if the schemas are large."""
     source = policy_texts(spec)
     params_type = DYN if source.has_params else None
     if params is not None:
         params_type = _type_of(params)
-    # For each form: its name in warnings, and the types of the CEL variables.
+    # For each resource: its name in warnings, and the types of the CEL variables.
     environments = []
-    for form in forms:
-        declarations = declare_variables(params_type, _type_of(form))
+    for resource in resources:
+        declarations = declare_variables(params_type, _type_of(resource))
         # This generator adds the types of the policy's spec.variables to `declarations` as it is consumed.
         list(compile_variables(source.variables, declarations))
         environments.append(
-            (f"{form.group}/{form.version}, Kind={form.kind}", declarations | AUTHORIZER_VARIABLES)
+            (
+                f"{resource.group}/{resource.version}, Kind={resource.kind}",
+                declarations | AUTHORIZER_VARIABLES,
+            )
         )
     checking = admission.TypeChecking()
     characters_left = _CHARACTERS_MAX
@@ -100,12 +105,12 @@ def type_check(
     return checking
 
 
-def _type_of(form: Resource) -> CelType:
-    is_built_in = form.stored.is_built_in
+def _type_of(resource: Resource) -> CelType:
+    is_built_in = resource.stored.is_built_in
     schema = (
-        _expand_message({_MESSAGE: form.message})
+        _expand_message({_MESSAGE: resource.message})
         if is_built_in
-        else schema_to_json(cast("Any", form).props())
+        else schema_to_json(cast("Any", resource).props())
     )
     properties = {
         **schema.get("properties", {}),
@@ -114,7 +119,7 @@ def _type_of(form: Resource) -> CelType:
         "metadata": {_MESSAGE: meta.ObjectMeta},
     }
     whole = {"type": "object", "properties": properties}
-    return type_of_schema(whole, name=form.kind, resolve=_expand_message) or DYN
+    return type_of_schema(whole, name=resource.kind, resolve=_expand_message) or DYN
 
 
 def _expand_message(schema: Json) -> Json:

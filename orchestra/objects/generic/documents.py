@@ -1,6 +1,6 @@
 """Converts between stored objects and the JSON documents that admission webhooks and CEL expressions see.
 
-Callers pass the form that the webhook or admission policy asks for.
+Callers pass the resource that the webhook or admission policy asks for.
 """
 
 from typing import TYPE_CHECKING, Any, cast
@@ -16,22 +16,24 @@ if TYPE_CHECKING:
     from orchestra.pb import custom
 
 
-def document_of(form: Resource, obj: ApiObject) -> dict[str, Any]:
-    """Returns a stored object as the REST API serves it in `form`, with apiVersion and kind.
+def document_of(resource: Resource, obj: ApiObject) -> dict[str, Any]:
+    """Returns a stored object as the REST API serves it in `resource`, with apiVersion and kind.
 
     The exception is an object of a custom resource, which is not converted: its document has the object's own
-    apiVersion, even if `form` has another. The caller may change the result.
+    apiVersion, even if `resource` has another. The caller may change the result.
     """
-    api_version = form.api_version if form.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
+    api_version = (
+        resource.api_version if resource.stored.is_built_in else cast("custom.CustomObject", obj).apiVersion
+    )
     return {
         "apiVersion": api_version,
-        "kind": form.kind,
-        **served_json(form.from_stored(with_expanded_fields(obj))),
+        "kind": resource.kind,
+        **served_json(resource.from_stored(with_expanded_fields(obj))),
     }
 
 
-def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
-    """Decodes a document in `form`. Returns the object in its stored version, and the errors in its fields.
+def object_of(resource: Resource, document: dict[str, Any], *, strict: bool = False) -> Decoded[Any]:
+    """Decodes a document of `resource`. Returns the object in its stored version, and its field errors.
 
     It does not check apiVersion and kind. Of a custom object it checks only the metadata: the rest is pruned
     and validated when the object is written. With `strict`, an unknown field is an error too.
@@ -41,6 +43,6 @@ def object_of(form: Resource, document: dict[str, Any], *, strict: bool = False)
     body = {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
     # Both `managedFields: []` and `[{}]` ask to clear the managed fields. Protobuf cannot distinguish an
     # empty list from a missing one, so `with_explicit_reset` replaces the first by the second.
-    decoded = decode(form.message, with_explicit_reset(body), strict=strict)
+    decoded = decode(resource.message, with_explicit_reset(body), strict=strict)
     clear_zeros(decoded.message)
-    return Decoded(form.to_stored(form.adopt(decoded.message)), decoded.problems)
+    return Decoded(resource.to_stored(resource.adopt(decoded.message)), decoded.problems)

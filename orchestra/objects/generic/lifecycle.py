@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from orchestra.base.errors import BadRequest, Conflict, NotFound
 from orchestra.base.offloading import yield_to_loop_thread
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.codec.zero_values import keep_form, same
+from orchestra.objects.codec.zero_values import keep_representation, same
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.deletion import (
@@ -187,7 +187,7 @@ def _subresource_fields_replaced(kind: Kind, new: Any, old: Any, subresource: st
     updated = copy_of(old)
     part = strategy_of(kind).subresources[subresource]
     part.copy(target=updated, source=new)
-    keep_form(updated, old)
+    keep_representation(updated, old)
     if part.changes_generation and updated.spec != old.spec:
         updated.metadata.generation = old.metadata.generation + 1
     return updated
@@ -206,7 +206,7 @@ def _all_but_status_replaced(kind: Kind, new: Any, old: Any, now_ns: int) -> Any
         copy_field(field, metadata, old.metadata)
     if kind.has_status:
         copy_field("status", updated, old)
-    keep_form(updated, old)
+    keep_representation(updated, old)
     yield_to_loop_thread()
     strategy = strategy_of(kind)
     strategy.prepare_update(updated, old, now_ns)

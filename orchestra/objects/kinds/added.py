@@ -16,7 +16,7 @@ class KindDefinition:
     # Successive KindDefinitions share one AddedKind if only their versions or schemas differ.
     kind: AddedKind
     # The versions with `served: true`; there may be none.
-    forms: Sequence[Resource]
+    served_versions: Sequence[Resource]
     # Every version by its apiVersion, whether it is served or not.
     versions: Mapping[str, Resource]
     # The storage version, in which objects are written.

@@ -1,7 +1,7 @@
 """The registry of the kinds that this API server currently serves, built-in and custom.
 
 Custom kinds are added and removed as their CustomResourceDefinitions change. A "stored kind" (`Kind`) is a
-type of object as the store keeps it. It is served in one or more forms (`Resource`).
+type of object as the store keeps it. It is served as one or more `Resource`s.
 """
 
 import re
@@ -41,7 +41,8 @@ GROUP_ORDER = (
 class Registry:
     """Finds resources by their names, and notifies subscribers when a custom kind is added or removed.
 
-    The cost of a change depends only on the number of forms of the changed kind, not on the number of kinds.
+    The cost of a change depends only on the number of resources of the changed kind, not on the number of
+    kinds.
     """
 
     def __init__(self) -> None:
@@ -49,9 +50,9 @@ class Registry:
         self.version = 1
         # The callbacks of `follow`, each under a unique token.
         self._subscribers: dict[object, Callable[[Kind], None]] = {}
-        self._forms: dict[Kind, tuple[Resource, ...]] = {}
+        self._resources_by_kind: dict[Kind, tuple[Resource, ...]] = {}
         self._definitions: dict[Kind, KindDefinition] = {}
-        # The forms in each API group. The inner dictionary is an ordered set.
+        # The resources in each API group. The inner dictionary is an ordered set.
         self._by_group: dict[str, dict[Resource, None]] = {}
         # By group, version and plural.
         self._by_path: dict[tuple[str, str, str], Resource] = {}
@@ -64,10 +65,10 @@ class Registry:
         # The cached result of `resources()`, or None after a change.
         self._resources: Sequence[Resource] | None = None
         for kind in KINDS:
-            self._add_to_indexes(kind, tuple(form for form in built_in() if form.stored is kind))
+            self._add_to_indexes(kind, tuple(resource for resource in built_in() if resource.stored is kind))
 
     def __contains__(self, kind: Kind) -> bool:
-        return kind in self._forms
+        return kind in self._resources_by_kind
 
     def find(self, group: str, version: str, plural: str) -> Resource | None:
         """Returns the resource that a path of the REST API names, or None."""
@@ -82,7 +83,7 @@ class Registry:
         return self._by_kind.get((group, kind))
 
     def resources(self, group: str | None = None) -> Sequence[Resource]:
-        """Returns the served forms in discovery order: by group, then by `version_rank`, then by plural."""
+        """Returns the served resources in discovery order: by group, then `version_rank`, then plural."""
         if group is not None:
             return sorted(self._by_group.get(group, ()), key=_discovery_sort_key)
         if self._resources is None:
@@ -95,10 +96,10 @@ class Registry:
 
     def stored(self) -> Sequence[Kind]:
         """Returns all stored kinds: the built-in kinds, and then the custom kinds."""
-        return tuple(self._forms)
+        return tuple(self._resources_by_kind)
 
     def add(self, definition: KindDefinition) -> None:
-        """Serves a custom kind. A second call for the same kind replaces its forms.
+        """Serves a custom kind. A second call for the same kind replaces its resources.
 
         Raises: AlreadyExists if another kind in its group has the same plural or the same kind name.
         """
@@ -109,10 +110,10 @@ class Registry:
             raise AlreadyExists(
                 f'{kind.resource} cannot be added: its names are taken in the group "{group}"'
             )
-        if kind in self._forms:
+        if kind in self._resources_by_kind:
             self._remove_from_indexes(kind)
         self._definitions[kind] = definition
-        self._add_to_indexes(kind, tuple(definition.forms))
+        self._add_to_indexes(kind, tuple(definition.served_versions))
         self._notify_change(kind)
 
     def remove(self, kind: Kind) -> None:
@@ -122,9 +123,9 @@ class Registry:
         """
         if kind.is_built_in:
             raise BadRequest(f"{kind.resource} are built in, and cannot be removed")
-        if kind in self._forms:
+        if kind in self._resources_by_kind:
             self._remove_from_indexes(kind)
-            del self._forms[kind], self._definitions[kind]
+            del self._resources_by_kind[kind], self._definitions[kind]
             self._notify_change(kind)
 
     def follow(self, changed: Callable[[Kind], None]) -> Callable[[], object]:
@@ -136,25 +137,25 @@ class Registry:
         self._subscribers[key] = changed
         return lambda: self._subscribers.pop(key)
 
-    def _add_to_indexes(self, kind: Kind, forms: tuple[Resource, ...]) -> None:
-        self._forms[kind] = forms
-        for group in _groups(kind, forms):
+    def _add_to_indexes(self, kind: Kind, resources: tuple[Resource, ...]) -> None:
+        self._resources_by_kind[kind] = resources
+        for group in _groups(kind, resources):
             self._by_plural[group, kind.plural] = self._by_kind[group, kind.kind] = kind
-        for form in forms:
-            self._by_group.setdefault(form.group, {})[form] = None
-            self._by_path[form.group, form.version, form.plural] = form
-            self._by_type[form.api_version, form.kind] = form
+        for resource in resources:
+            self._by_group.setdefault(resource.group, {})[resource] = None
+            self._by_path[resource.group, resource.version, resource.plural] = resource
+            self._by_type[resource.api_version, resource.kind] = resource
 
     def _remove_from_indexes(self, kind: Kind) -> None:
-        forms = self._forms[kind]
-        for group in _groups(kind, forms):
+        resources = self._resources_by_kind[kind]
+        for group in _groups(kind, resources):
             del self._by_plural[group, kind.plural], self._by_kind[group, kind.kind]
-        for form in forms:
-            self._by_path.pop((form.group, form.version, form.plural), None)
-            self._by_type.pop((form.api_version, form.kind), None)
-            del self._by_group[form.group][form]
-            if not self._by_group[form.group]:
-                del self._by_group[form.group]
+        for resource in resources:
+            self._by_path.pop((resource.group, resource.version, resource.plural), None)
+            self._by_type.pop((resource.api_version, resource.kind), None)
+            del self._by_group[resource.group][resource]
+            if not self._by_group[resource.group]:
+                del self._by_group[resource.group]
 
     def _notify_change(self, kind: Kind) -> None:
         self._resources = None
@@ -163,9 +164,9 @@ class Registry:
             changed(kind)
 
 
-def _groups(kind: Kind, forms: Sequence[Resource]) -> list[str]:
+def _groups(kind: Kind, resources: Sequence[Resource]) -> list[str]:
     """Returns the API groups of a kind. Event, for example, is in the core group and in events.k8s.io."""
-    return sorted({kind.group, *(form.group for form in forms)})
+    return sorted({kind.group, *(resource.group for resource in resources)})
 
 
 def _discovery_sort_key(resource: Resource) -> tuple[int, str, tuple[int, int, int], str, str]:

@@ -1,9 +1,9 @@
-"""The forms in which the API serves a kind. A form (a `Resource`) is one API group and version of the kind.
+"""The resources through which the API serves a kind, one for each API group and version.
 
-Most kinds have one form, which is also how they are stored. A view is a further form of the same objects,
-with its own protobuf message and conversions: `events.k8s.io/v1` shows the Events of the core group, and
-`autoscaling/v1` the HorizontalPodAutoscalers of `autoscaling/v2`. A custom kind has a form for each of its
-versions, which is a subclass of `Resource` in `orchestra.objects.custom`.
+Most kinds have one resource, whose version is also the stored one. A view is a further resource for the same
+objects, with its own protobuf message and conversions: `events.k8s.io/v1` shows the Events of the core group,
+and `autoscaling/v1` the HorizontalPodAutoscalers of `autoscaling/v2`. A custom kind has a resource for each
+of its versions, which is a subclass of `Resource` in `orchestra.objects.custom`.
 """
 
 from collections.abc import Mapping
@@ -38,11 +38,11 @@ class View(Generic[_StoredT, _ServedT]):
     docs: ClassVar[Mapping[str, Mapping[str, str]]] = {}
 
     def from_stored(self, obj: _StoredT) -> _ServedT:
-        """Converts a stored object to the view's form."""
+        """Converts a stored object to the view's version."""
         raise NotImplementedError
 
     def to_stored(self, obj: _ServedT) -> _StoredT:
-        """Converts an object of the view's form to the stored form."""
+        """Converts an object of the view's version to the stored version."""
         raise NotImplementedError
 
     def stored_selector(self, text: str) -> str:
@@ -50,21 +50,22 @@ class View(Generic[_StoredT, _ServedT]):
         return text
 
     def violations(self, new: _StoredT, old: _StoredT | None) -> "list[Violation]":
-        """Checks the rules that apply only to writes through the view. Both objects have the stored form."""
+        """Checks the rules that apply only to writes through the view. Both objects are as stored."""
         return []
 
 
 class Resource:
-    """One served form of a stored kind: a resource in one version of one API group.
+    """A stored kind as it is served in one version of one API group.
 
     `view` is None if the kind is served as it is stored. Otherwise it is a View, or the name of its module in
     `orchestra.objects.views`, which is imported at first use.
     """
 
-    # The deprecation warning that every request for this form gets, or "".
+    # The deprecation warning that every request for this resource gets, or "".
     warning = ""
-    # Identifies a custom form in the keys of caches. A changed CustomResourceDefinition gets new forms with
-    # new numbers, so results that were cached for the old definition are not reused. Built-in forms have 0.
+    # Identifies a custom version in the keys of caches. A changed CustomResourceDefinition gets new versions
+    # with new numbers, so results that were cached for the old definition are not reused. Built-in ones have
+    # 0.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()
@@ -109,17 +110,17 @@ class Resource:
 
     @property
     def message(self) -> type[ApiObject]:
-        """The class of the objects in this form."""
+        """The class of the objects in this API version."""
         return self.stored.message if self.view is None else self.view.message
 
     @property
     def has_status(self) -> bool:
-        """Whether the form has the subresource status."""
+        """Whether the resource has the subresource status."""
         return self.stored.has_status
 
     @property
     def is_slow_to_load(self) -> bool:
-        """Whether this is a custom form with a large OpenAPI schema that has not been compiled yet.
+        """Whether this is a custom version with a large OpenAPI schema that has not been compiled yet.
 
         The next decode or write compiles it, so callers run that in a thread, off the event loop.
         """
@@ -129,7 +130,7 @@ class Resource:
         """Fills in the type information of a freshly decoded object, in place, and returns the object.
 
         This has nothing to do with owner references. For a built-in kind the protobuf class tells the type,
-        so nothing is done. All custom kinds share one class, so their forms set its fields `apiVersion`,
+        so nothing is done. All custom kinds share one class, so their resources set its fields `apiVersion`,
         `kind`, `plural` and `namespaced`.
         """
         return obj
@@ -137,19 +138,19 @@ class Resource:
     def check_applied(self, obj: ApiObject, config: Mapping[str, object], subresource: str) -> None:
         """Raises Invalid if the manifest of a server-side apply has a null that the schema forbids.
 
-        `config` is the manifest, and `obj` the result of applying it. Only custom forms check this.
+        `config` is the manifest, and `obj` the result of applying it. Only custom resources check this.
         """
 
     def from_stored(self, obj: ApiObject) -> ApiObject:
-        """Converts a stored object to this form. Returns `obj` itself unless this is a view."""
+        """Converts a stored object to this version. Returns `obj` itself unless this is a view."""
         return obj if self.view is None else self.view.from_stored(obj)
 
     def to_stored(self, obj: ApiObject) -> ApiObject:
-        """Converts an object of this form to the stored form. Returns `obj` itself unless this is a view."""
+        """Converts an object of this version to the stored one. Returns `obj` unless this is a view."""
         return obj if self.view is None else self.view.to_stored(obj)
 
     def stored_selector(self, text: str) -> str:
-        """Translates the paths in a field selector from this form's field names to the stored kind's.
+        """Translates the paths in a field selector from this resource's field names to the stored kind's.
 
         Raises: BadRequest if it is malformed, or names a field that the view does not have.
         """
@@ -197,5 +198,5 @@ def view_named(word: str) -> Resource | None:
 
 @cache
 def built_in() -> tuple[Resource, ...]:
-    """Returns every form of the built-in kinds, including the views."""
+    """Returns every resource of the built-in kinds, including the views."""
     return (*map(Resource, KINDS), *VIEWS)

@@ -51,8 +51,8 @@ def pack_after_write(scope: WriteScope, new: ApiObject, old: ApiObject | None) -
             return live
         by_agent = (
             scope.subresource == "status"
-            and scope.form.api_version == "v1"
-            and scope.form.kind in ("Pod", "Node")
+            and scope.version.api_version == "v1"
+            and scope.version.kind in ("Pod", "Node")
         )
         scope = scope._replace(manager=AGENT if by_agent else CONTROLLERS)
     try:
@@ -141,7 +141,7 @@ def _pack_of_create(scope: WriteScope, new: ApiObject) -> bytes:
         nameless.metadata.ClearField(name)
     # The reference is weak so that the cache does not keep the schema of a deleted CustomResourceDefinition.
     pack = _create_packs[
-        scope.manager, ref(scope.form), type(new), nameless.SerializeToString(deterministic=True)
+        scope.manager, ref(scope.version), type(new), nameless.SerializeToString(deterministic=True)
     ]
     return packing.with_time(pack, scope.seconds)
 
@@ -149,11 +149,11 @@ def _pack_of_create(scope: WriteScope, new: ApiObject) -> bytes:
 def _compute_create_pack(key: tuple[str, Any, Any, bytes]) -> tuple[bytes, int]:
     """Computes the pack of a new object, with times of 0. Also returns the size of the cache entry in bytes.
 
-    The key has the manager, a weak reference to the form, the message class, and the serialized object.
+    The key has the manager, a weak reference to the version, the message class, and the serialized object.
     """
-    manager, form, message, data = key
-    # `form_of` finds the form for the API version of an existing entry. A new object has no entries.
-    scope = WriteScope(manager, form(), subresource="", seconds=0, form_of=lambda _: None)
+    manager, version, message, data = key
+    # `version_of` is only called for existing entries. A new object has no entries.
+    scope = WriteScope(manager, version(), subresource="", seconds=0, version_of=lambda _: None)
     pack = packing.packed(entries_after_update(scope, {}, None, message.FromString(data)))
     return pack, len(data) + len(pack)
 

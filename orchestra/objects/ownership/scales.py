@@ -10,14 +10,14 @@ from typing import Any, Final
 from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import Entries, ManagedEntry, Owner
 from orchestra.objects.ownership.field_sets import FieldSet
-from orchestra.objects.ownership.scopes import CustomVersionForm, WriteScope
+from orchestra.objects.ownership.scopes import CustomServedVersion, WriteScope
 from orchestra.pb import autoscaling
 
 _REPLICAS: Final = field_sets.from_paths("spec.replicas")
 
 
-class _ScaleForm:
-    """The `VersionForm` of a Scale. It has only one API version, so the conversions do nothing."""
+class _ScaleVersion:
+    """The `ServedVersion` of a Scale. It has only one API version, so the conversions do nothing."""
 
     api_version = "autoscaling/v1"
     kind = "Scale"
@@ -30,12 +30,12 @@ class _ScaleForm:
         return obj
 
 
-SCALE: Final = _ScaleForm()
+SCALE: Final = _ScaleVersion()
 
 
 def scope_of_scale(scope: WriteScope) -> WriteScope:
     """Returns a copy of `scope` that describes a write to the Scale instead of the object."""
-    return scope._replace(form=SCALE, form_of=lambda _: None)
+    return scope._replace(version=SCALE, version_of=lambda _: None)
 
 
 def replicas_as_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
@@ -44,18 +44,20 @@ def replicas_as_scale(scope: WriteScope, obj: Any) -> autoscaling.Scale:
     If the object has zero replicas, the field is left unset, as in the JSON of a Scale in Kubernetes. Scaling
     to zero thus counts as removing the field, and no field manager owns it afterwards.
     """
-    replicas = scope.form.replicas(obj) if isinstance(scope.form, CustomVersionForm) else obj.spec.replicas
+    replicas = (
+        scope.version.replicas(obj) if isinstance(scope.version, CustomServedVersion) else obj.spec.replicas
+    )
     return autoscaling.Scale(spec=autoscaling.ScaleSpec(replicas=replicas or None))
 
 
 def _replicas_path(scope: WriteScope, api_version: str) -> FieldSet:
     """Returns the path of the object's replicas in one API version, as a field set."""
-    if not isinstance(scope.form, CustomVersionForm):
+    if not isinstance(scope.version, CustomServedVersion):
         return _REPLICAS
-    form = scope.form_of(api_version)
+    version = scope.version_of(api_version)
     return (
-        field_sets.from_paths(".".join(form.replicas_path))
-        if isinstance(form, CustomVersionForm) and form.replicas_path
+        field_sets.from_paths(".".join(version.replicas_path))
+        if isinstance(version, CustomServedVersion) and version.replicas_path
         else {}
     )
 
@@ -79,7 +81,7 @@ def to_scale(scope: WriteScope, entries: Entries) -> Entries:
 
 def from_scale(scope: WriteScope, entries: Entries, scale_entries: Entries) -> Entries:
     """Returns the object's entries, changed so that its replicas have the same owners as in the Scale."""
-    version = scope.form.api_version
+    version = scope.version.api_version
     # `scale_entries` already belong to the Scale. This call only selects those that own its replicas.
     owners = to_scale(scope_of_scale(scope), scale_entries)
     previous_owners = to_scale(scope, entries)

@@ -14,7 +14,7 @@ from orchestra.objects.ownership.layouts import Layout, layout_of
 from orchestra.objects.ownership.values import FieldChanges, adapt_to_layout
 
 
-class VersionForm(Protocol):
+class ServedVersion(Protocol):
     """One API version in which a kind is served, with the conversions from and to its stored version."""
 
     api_version: str
@@ -31,8 +31,8 @@ class VersionForm(Protocol):
         """Converts an object of this version to the stored version."""
 
 
-class CustomVersionForm:
-    """The additional interface of a custom kind's `VersionForm`.
+class CustomServedVersion:
+    """The additional interface of a custom kind's `ServedVersion`.
 
     All custom kinds share one protobuf message, so these facts cannot be derived from the message.
     """
@@ -55,9 +55,9 @@ class CustomVersionForm:
         raise NotImplementedError
 
 
-def layout_in(form: VersionForm) -> Layout:
-    """Returns the merge schema of a form's JSON."""
-    return form.layout if isinstance(form, CustomVersionForm) else layout_of(form.message)
+def layout_in(version: ServedVersion) -> Layout:
+    """Returns the merge schema of a version's JSON."""
+    return version.layout if isinstance(version, CustomServedVersion) else layout_of(version.message)
 
 
 # No manager owns these fields of metadata: they identify the object, or the server maintains them.
@@ -108,13 +108,13 @@ class WriteScope(NamedTuple):
 
     # The field manager. It is "" for a write by Orchestra's own controllers or agents.
     manager: str
-    form: VersionForm
+    version: ServedVersion
     # This is "" for a write to the object itself.
     subresource: str
     # The time of the write, in seconds since the epoch.
     seconds: int
-    # Returns the kind's form for an apiVersion, or None if that version is not served.
-    form_of: Callable[[str], VersionForm | None]
+    # Returns the kind's version for an apiVersion, or None if that version is not served.
+    version_of: Callable[[str], ServedVersion | None]
     # False if the write ignores changes to the metadata. Only controllers and clients of Orchestra's own gRPC
     # API make such writes, and only to subresources other than `scale`. It is always True for REST requests.
     writes_metadata: bool = True
@@ -133,10 +133,10 @@ class WriteScope(NamedTuple):
                 else field_sets.inside(fields, _STORED_FIELDS[self.subresource])
             )
         default_ignored = _SPEC if self.subresource == "status" else _STATUS
-        if isinstance(self.form, CustomVersionForm):
-            return field_sets.outside(fields, default_ignored) if self.form.has_status else fields
+        if isinstance(self.version, CustomServedVersion):
+            return field_sets.outside(fields, default_ignored) if self.version.has_status else fields
         return field_sets.outside(
-            fields, _IGNORED_FIELDS.get((self.subresource, self.form.kind), default_ignored)
+            fields, _IGNORED_FIELDS.get((self.subresource, self.version.kind), default_ignored)
         )
 
     def adapt_to_schema(self, entries: Entries) -> Entries:
@@ -144,31 +144,33 @@ class WriteScope(NamedTuple):
 
         If a value has become atomic, a manager that owned a part of it now owns all of it.
         """
-        if not isinstance(self.form, CustomVersionForm):
+        if not isinstance(self.version, CustomServedVersion):
             return entries
         adapted: Entries = {}
         for owner, entry in entries.items():
-            form = self.form_of(entry.api_version)
+            version = self.version_of(entry.api_version)
             adapted[owner] = (
-                entry.with_fields(adapt_to_layout(layout_in(form), entry.fields)) if form else entry
+                entry.with_fields(adapt_to_layout(layout_in(version), entry.fields)) if version else entry
             )
         return adapted
 
     def in_each_version(
-        self, compare: Callable[[VersionForm], FieldChanges]
+        self, compare: Callable[[ServedVersion], FieldChanges]
     ) -> Callable[[str], FieldChanges | None]:
         """Returns a function that gives this write's changes in an API version, or None if it is not served.
 
         The changes are two sets: the fields that are written, and those that are removed. `compare` computes
-        them in one form. It is called at most once for each version.
+        them in one version. It is called at most once for each version.
         """
         by_version: dict[str, FieldChanges | None] = {}
 
         def changes_in(api_version: str) -> FieldChanges | None:
             if api_version not in by_version:
-                form = self.form if api_version == self.form.api_version else self.form_of(api_version)
+                version = (
+                    self.version if api_version == self.version.api_version else self.version_of(api_version)
+                )
                 by_version[api_version] = (
-                    None if form is None else FieldChanges(*map(self.without_ignored, compare(form)))
+                    None if version is None else FieldChanges(*map(self.without_ignored, compare(version)))
                 )
             return by_version[api_version]
 

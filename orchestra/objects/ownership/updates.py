@@ -19,7 +19,7 @@ from orchestra.objects.ownership.entries import (
     cap_update_entries,
     release_changed_fields,
 )
-from orchestra.objects.ownership.scopes import VersionForm, WriteScope, layout_in, ownable
+from orchestra.objects.ownership.scopes import ServedVersion, WriteScope, layout_in, ownable
 from orchestra.objects.ownership.values import FieldChanges, changes
 
 
@@ -28,21 +28,21 @@ def entries_after_update(
 ) -> Entries:
     """Returns the entries after a write. Objects are in the stored version; `old` is None for a create."""
 
-    def compare(form: VersionForm) -> FieldChanges:
-        before = form.message() if old is None else form.from_stored(old)
+    def compare(version: ServedVersion) -> FieldChanges:
+        before = version.message() if old is None else version.from_stored(old)
         return changes(
-            layout_in(form), *_differing_json(schema_of(form.message), before, form.from_stored(new))
+            layout_in(version), *_differing_json(schema_of(version.message), before, version.from_stored(new))
         )
 
     changes_in = scope.in_each_version(compare)
     # Conflicts only matter to an apply.
     new_entries, _conflicts = release_changed_fields(entries, changes_in)
-    version = scope.form.api_version
-    own_changes = changes_in(version)
+    api_version = scope.version.api_version
+    own_changes = changes_in(api_version)
     written = own_changes and ownable(own_changes.written)
     if written:
-        owner = Owner(scope.manager, UPDATE, version, scope.subresource)
-        old_entry = entries.get(owner, ManagedEntry(api_version=version, fields={}))
+        owner = Owner(scope.manager, UPDATE, api_version, scope.subresource)
+        old_entry = entries.get(owner, ManagedEntry(api_version=api_version, fields={}))
         fields = field_sets.union(new_entries[owner].fields, written) if owner in new_entries else written
         new_entries[owner] = old_entry.with_fields(fields)._replace(seconds=scope.seconds)
     return cap_update_entries(new_entries)

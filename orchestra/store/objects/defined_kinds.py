@@ -122,7 +122,7 @@ class DefinedKinds:
             raise NotFound("the server could not find the requested resource", kind=request.kind.resource)
         # The `CustomVersion` that was looked up for the request's apiVersion when the request arrived. If the
         # CRD's spec has changed since then, the current definition has a different instance.
-        requested_version = request.write_options.view
+        requested_version = request.write_options.resource
         definition = self._kinds.definition(request.kind)
         if (
             requested_version is not None

@@ -30,7 +30,7 @@ class WriteOptions:
     # The API group and version that the request uses, such as autoscaling/v1, or None for the version in
     # which the kind is stored. A patch or an applied manifest is interpreted in this version, but the write
     # always returns the object in the stored version.
-    view: Resource | None = None
+    resource: Resource | None = None
     # The query parameters fieldManager and fieldValidation as (name, value), if the request has them.
     # Webhooks get them in the `options` of the AdmissionRequest.
     parameters: tuple[tuple[str, str], ...] = ()

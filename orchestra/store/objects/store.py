@@ -3,8 +3,7 @@
 This module has the reads, and assembles the parts. The methods that write come from the base classes in
 `verbs/`.
 
-The parameter `form` is the API version that a client has asked for. A custom object that is stored in another
-version is converted when it is read.
+A custom object is converted when it is read in another API version than the stored one.
 """
 
 import random
@@ -169,43 +168,45 @@ class ObjectStore(PodWriter):
                 except AlreadyExists:
                     continue
 
-    async def converted(self, objects: Sequence[ObjectT], form: Resource) -> Sequence[ObjectT]:
-        """Converts custom objects to the version `form`. Objects of built-in kinds are returned unchanged.
+    async def converted(self, objects: Sequence[ObjectT], resource: Resource) -> Sequence[ObjectT]:
+        """Converts custom objects to the version of `resource`. Built-in objects are returned unchanged.
 
         It may call the CRD's conversion webhook. An object that needs no change is not copied.
         Raises: InternalError if a conversion fails.
         """
-        if form.stored.is_built_in:
+        if resource.stored.is_built_in:
             return objects
         custom_objects = cast("Sequence[custom.CustomObject]", objects)
-        return cast("Sequence[ObjectT]", await self._custom.converter.served(custom_objects, form))
+        return cast("Sequence[ObjectT]", await self._custom.converter.served(custom_objects, resource))
 
     async def converted_after_write(
-        self, objects: Sequence[ObjectT], form: Resource, warn: Callable[[str], None]
+        self, objects: Sequence[ObjectT], resource: Resource, warn: Callable[[str], None]
     ) -> Sequence[ObjectT]:
         """Like `converted`, for the response to a write that is already committed and so must not fail.
 
         If the conversion fails, it warns and returns the objects with nothing but their metadata.
         """
         try:
-            return await self.converted(objects, form)
+            return await self.converted(objects, resource)
         except InternalError as error:
             warn(f"the request has taken effect, but its answer has only metadata: {error.message}")
             bare = [type(obj)() for obj in objects]
             for copy, obj in zip(bare, objects, strict=True):
                 copy.metadata.CopyFrom(obj.metadata)
-            return [form.adopt(obj) for obj in bare]
+            return [resource.adopt(obj) for obj in bare]
 
     async def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT:
         """Reads one object. Raises: NotFound."""
         return self.decoder.decode(kind, await self._retrier.read(kind, namespace, name))
 
-    async def get_encoded(self, kind: Kind, namespace: str, name: str, form: Resource | None = None) -> bytes:
-        """Reads one object as protobuf bytes. See `list_encoded` for `form`. Raises: NotFound."""
+    async def get_encoded(
+        self, kind: Kind, namespace: str, name: str, resource: Resource | None = None
+    ) -> bytes:
+        """Reads one object as protobuf bytes. See `list_encoded` for `resource`. Raises: NotFound."""
         kv = await self._retrier.read(kind, namespace, name)
-        if form is None or kind.is_built_in:
+        if resource is None or kind.is_built_in:
             return encode_for_client(kind, kv)
-        return (await self._custom.reader.encoded(form, [kv]))[0]
+        return (await self._custom.reader.encoded(resource, [kv]))[0]
 
     async def list(
         self,
@@ -238,25 +239,25 @@ class ObjectStore(PodWriter):
         revision: int = 0,
         exact: bool = False,
         expiring: bool = False,
-        form: Resource | None = None,
+        resource: Resource | None = None,
     ) -> EncodedPage:
         """Like `list`, but returns protobuf bytes for a client. Objects are decoded only to match selectors.
 
         revision: the list is at least as new as this revision, or with `exact` at exactly this revision.
         expiring: whether a continue token expires after five minutes, even if its revision is not compacted.
-        form: the version in which custom objects are selected and returned. None returns them as stored.
+        resource: the version in which custom objects are selected and returned. None returns them as stored.
         Raises: the errors of `list`, and DeadlineExceeded if the store does not reach `revision` soon.
         """
-        object_filter = self._filter(kind, namespace, labels, fields, form)
+        object_filter = self._filter(kind, namespace, labels, fields, resource)
         now = self.clock.wall_ns() // NS_PER_SECOND if expiring else 0
         found = await self._lister.page(
             object_filter, limit, continue_, revision=revision, exact=exact, now=now
         )
-        return_as_stored = form is None or kind.is_built_in
+        return_as_stored = resource is None or kind.is_built_in
         items = (
             LazilyEncoded(kind, found.kvs)
             if return_as_stored
-            else await self._custom.reader.encoded(form, found.kvs)
+            else await self._custom.reader.encoded(resource, found.kvs)
         )
         return EncodedPage(items, found.revision, found.continue_, found.remaining)
 
@@ -270,7 +271,7 @@ class ObjectStore(PodWriter):
         revision: int | None = None,
         initial: bool | None = None,
         shared: bool = True,
-        form: Resource | None = None,
+        resource: Resource | None = None,
     ) -> ObjectWatch[ObjectT]:
         """Watches the changes after `revision`. With None or 0, each existing object is first sent as ADDED.
 
@@ -278,20 +279,20 @@ class ObjectStore(PodWriter):
             state at least as new as `revision`. False never sends them.
         shared: whether to use the watch cache, which encodes each event once for all watchers. A watcher that
             needs no encoded events passes False, and gets them slightly sooner from the key-value store.
-        form: see `list_encoded`.
+        resource: see `list_encoded`.
         Iterating raises: Expired when the next revision is compacted; Unavailable.
         """
         store = self._guarded_store
         revision = revision or 0
         cache = self._watch_cache if shared else None
-        if form is None or kind.is_built_in:
+        if resource is None or kind.is_built_in:
             object_filter = Filter(kind, namespace, labels, fields)
             return ObjectWatch(store, self.decoder, object_filter, revision, initial, cache)
         from orchestra.store.objects.custom.reading import ConvertingWatch
 
         return ConvertingWatch(
             self._custom.converter,
-            form,
+            resource,
             store,
             self.decoder,
             namespace,
@@ -303,12 +304,14 @@ class ObjectStore(PodWriter):
         )
 
     async def scale(
-        self, kind: Kind, namespace: str, name: str, form: Resource | None = None
+        self, kind: Kind, namespace: str, name: str, resource: Resource | None = None
     ) -> autoscaling.Scale:
-        """Reads an object's Scale. `form` is the version of a custom object. Raises: NotFound."""
-        # For a custom kind, this sets `form` to the CRD's current definition of that version, or of the
-        # storage version if `form` is None.
-        form = self._with_custom_version(kind, WriteOptions(view=form)).view
-        scaling.check_scalable(form or kind, name)
+        """Reads an object's Scale. `resource` is the version of a custom object. Raises: NotFound."""
+        # For a custom kind, this sets `resource` to the CRD's current definition of that version, or of the
+        # storage version if `resource` is None.
+        resource = self._with_custom_version(kind, WriteOptions(resource=resource)).resource
+        scaling.check_scalable(resource or kind, name)
         obj = await self.get(kind, namespace, name)
-        return scaling.scale_for_get(obj if form is None else (await self.converted([obj], form))[0], form)
+        return scaling.scale_for_get(
+            obj if resource is None else (await self.converted([obj], resource))[0], resource
+        )

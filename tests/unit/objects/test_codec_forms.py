@@ -13,7 +13,7 @@ from orchestra.objects import intstr
 from orchestra.objects.codec import Shape, from_json, schema_of, served_json, text, wire
 from orchestra.objects.codec.text import json_of
 from orchestra.objects.codec.wire import from_wire
-from orchestra.objects.codec.zero_values import clear_zeros, keep_form, same
+from orchestra.objects.codec.zero_values import clear_zeros, keep_representation, same
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
@@ -115,7 +115,7 @@ def test_the_zeros_of_pointers_stay() -> None:
 
 
 @each_kind
-def test_forms_never_change_the_meaning(kind: Kind) -> None:
+def test_representations_never_change_the_meaning(kind: Kind) -> None:
     rng = random.Random(kind.number)
     for _ in range(4):
         one, other = random_object(kind, rng), random_object(kind, rng)
@@ -123,9 +123,9 @@ def test_forms_never_change_the_meaning(kind: Kind) -> None:
         assert served_json(go) == meaning
         assert same(go, one)
         assert same(one, other) == (meaning == served_json(other))
-        keep_form(go, one)
+        keep_representation(go, one)
         assert go == one
-        keep_form(one, other)
+        keep_representation(one, other)
         assert served_json(one) == meaning
 
 

@@ -85,7 +85,7 @@ class ScaleTargets:
         # The precondition is the old number of replicas, so that a write of the target's status is no
         # conflict.
         wanted.metadata.ClearField("resourceVersion")
-        options = WriteOptions(manager=_MANAGER, view=_crd_version(resource))
+        options = WriteOptions(manager=_MANAGER, resource=_crd_version(resource))
         await self._objects.update_scale(resource.stored, wanted, scale.spec.replicas, write_options=options)
 
 

@@ -30,7 +30,7 @@ async def self_admitted_pods(objects: ObjectStore, hook: Hook) -> Sequence[core.
     pod_resource = Resource(POD)
     reference = hook.spec.clientConfig.service
     is_for_pods = any(
-        rule.matches_form(pod_resource) and rule.matches_operation("CREATE", POD.plural, subresource="")
+        rule.matches_resource(pod_resource) and rule.matches_operation("CREATE", POD.plural, subresource="")
         for rule in hook.rules
     )
     if hook.fails_open or not reference.name or not is_for_pods:

@@ -44,11 +44,11 @@ class PolicyStatusReconciler:
         if policy is None or policy.status.observedGeneration >= policy.metadata.generation:
             return DONE
         await import_in_thread("orchestra.objects.expressions.type_checking")
-        from orchestra.objects.expressions.type_checking import forms_to_check, type_check
+        from orchestra.objects.expressions.type_checking import resources_to_check, type_check
 
         # The expressions are checked against the schemas of the resources that the policy's rules and
         # paramKind name.
-        matched_resources, param_resource = forms_to_check(policy.spec, self._kinds)
+        matched_resources, param_resource = resources_to_check(policy.spec, self._kinds)
         status = copy.deepcopy(policy.status)
         status.observedGeneration = policy.metadata.generation
         # Calls with the same `queue_name` run one at a time, so type checks cannot fill the thread pool.

@@ -177,7 +177,7 @@ class RightToCreate(_CallerPlugin):
 
     async def admit(self, request: Request) -> None:
         caller = CALLER.get()
-        requested = request.write_options.view or request.kind
+        requested = request.write_options.resource or request.kind
         if not caller.user.is_superuser:
             await caller.require(
                 Attributes("create", requested.group, requested.plural, request.namespace, request.name)

@@ -1,7 +1,7 @@
 """`Attributes`: a request as webhooks and admission policies see it, like Kubernetes' type of this name.
 
 It provides the request's objects as JSON, and the fields of the AdmissionRequest. With `matchPolicy:
-Equivalent`, a rule may match a request in another form (API version) than the request's own, and the objects
+Equivalent`, a rule may match a request in another API version than the request's own, and the objects
 are then converted.
 """
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from orchestra.pb import core
 
 Json = dict[str, Any]
-# Converts objects to a form. This is the type of `ObjectStore.converted`.
+# Converts objects to an API version. This is the type of `ObjectStore.converted`.
 Convert = Callable[[Sequence[ApiObject], Resource], Awaitable[Sequence[ApiObject]]]
 
 CONNECT: Final = "CONNECT"
@@ -53,8 +53,8 @@ class Attributes:
 
     # CREATE, UPDATE, DELETE or CONNECT.
     operation: str
-    # The form in which the client made the request.
-    form: Resource
+    # The API version in which the client made the request.
+    resource: Resource
     subresource: str
     # For a Namespace object this is its own name, as in Kubernetes.
     namespace: str
@@ -70,8 +70,9 @@ class Attributes:
     # The state of the write that is being reviewed. `lookups` adds a precondition to it for each object that
     # it returns, so that the write commits only if those objects are unchanged.
     lookup_request: LookupRequest
-    # The new and the old object, as protobuf messages of the type `form.stored`, or else `subresource_type`.
-    # For a CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only updates and deletes have `old`.
+    # The new and the old object, as protobuf messages of the type `resource.stored`, or else
+    # `subresource_type`. For a CONNECT, `obj` is the options as JSON. A delete has no `obj`. Only updates and
+    # deletes have `old`.
     obj: Any = None
     old: Any = None
     # Set for a subresource whose object is not of the resource's kind, such as a Scale or an Eviction.
@@ -89,16 +90,18 @@ class Attributes:
     # Checks that `snapshot` and the objects from `lookups`, which come from caches, are current. Otherwise it
     # raises an exception that restarts the write. It is awaited before any webhook is called.
     check_preconditions: Callable[[], Awaitable[None]] = _check_nothing
-    # Two caches, keyed by (form, whether it is the old object). Each value is (input, result): an object and
-    # its JSON, or JSON and its bytes. A result is reused only for the identical input.
+    # Two caches, keyed by (resource, whether it is the old object). Each value is (input, result): an object
+    # and its JSON, or JSON and its bytes. A result is reused only for the identical input.
     _documents: dict[tuple[Resource, bool], tuple[ApiObject, Json]] = field(default_factory=dict)
     _encoded: dict[tuple[Resource, bool], tuple[Json | None, bytes]] = field(default_factory=dict)
 
     @property
-    def equivalent_forms(self) -> Sequence[Resource]:
-        """The other served forms of the same objects."""
-        stored = self.form.stored
-        return [each for each in self.kinds.resources() if each.stored is stored and each is not self.form]
+    def equivalent_resources(self) -> Sequence[Resource]:
+        """The other served resources of the same objects."""
+        stored = self.resource.stored
+        return [
+            each for each in self.kinds.resources() if each.stored is stored and each is not self.resource
+        ]
 
     @property
     def labels(self) -> list[Mapping[str, str]]:
@@ -114,56 +117,58 @@ class Attributes:
             if hasattr(each, "metadata")
         )
 
-    def type_in(self, form: Resource) -> ObjectType:
-        """The apiVersion and the kind that the objects have for a rule that matches `form`."""
-        return self.subresource_type or ObjectType(form.api_version, form.kind)
+    def type_in(self, resource: Resource) -> ObjectType:
+        """The apiVersion and the kind that the objects have for a rule that matches `resource`."""
+        return self.subresource_type or ObjectType(resource.api_version, resource.kind)
 
-    async def documents(self, form: Resource) -> tuple[Json | None, Json | None]:
-        """Returns the new and the old object as Kubernetes' JSON in a form. Do not modify the results.
+    async def documents(self, resource: Resource) -> tuple[Json | None, Json | None]:
+        """Returns the new and the old object as Kubernetes' JSON in an API version. Do not modify them.
 
         Raises: ApiError if a conversion fails.
         """
-        new = await self._document(self.obj, form, is_old=False)
-        old = await self._document(self.old, form, is_old=True)
+        new = await self._document(self.obj, resource, is_old=False)
+        old = await self._document(self.old, resource, is_old=True)
         return new, old
 
-    async def encoded_documents(self, form: Resource) -> list[bytes]:
+    async def encoded_documents(self, resource: Resource) -> list[bytes]:
         """Returns both `documents` as encoded JSON, cached for all webhooks. Raises: ApiError."""
         texts = []
-        for is_old, value in zip((False, True), await self.documents(form), strict=True):
-            cached = self._encoded.get((form, is_old))
+        for is_old, value in zip((False, True), await self.documents(resource), strict=True):
+            cached = self._encoded.get((resource, is_old))
             if cached is None or cached[0] is not value:
-                cached = self._encoded[form, is_old] = (
+                cached = self._encoded[resource, is_old] = (
                     value,
                     await run_in_thread_if_long(self.is_large, partial(_encode_json, value)),
                 )
             texts.append(cached[1])
         return texts
 
-    async def _document(self, obj: Any, form: Resource, is_old: bool) -> Json | None:
+    async def _document(self, obj: Any, resource: Resource, is_old: bool) -> Json | None:
         if obj is None or isinstance(obj, dict):
             return obj
-        cached = self._documents.get((form, is_old))
+        cached = self._documents.get((resource, is_old))
         if cached is None or cached[0] is not obj:
             if self.subresource_type is None:
-                [converted] = await self.convert([obj], form)
-                document = await run_in_thread_if_long(self.is_large, partial(document_of, form, converted))
+                [converted] = await self.convert([obj], resource)
+                document = await run_in_thread_if_long(
+                    self.is_large, partial(document_of, resource, converted)
+                )
             else:
                 document = {
                     "apiVersion": self.subresource_type.api_version,
                     "kind": self.subresource_type.kind,
                     **served_json(obj),
                 }
-            cached = self._documents[form, is_old] = obj, document
+            cached = self._documents[resource, is_old] = obj, document
         return cached[1]
 
-    async def replace_object(self, form: Resource, document: Any, *, is_long: bool = False) -> None:
+    async def replace_object(self, resource: Resource, document: Any, *, is_long: bool = False) -> None:
         """Replaces the request's object with `document`, a patched copy of the result of `documents`.
 
         is_long: whether the document is so large that it should be decoded in a thread.
         Raises: BadRequest if it is not an object of the expected type; ApiError if a conversion fails.
         """
-        type_ = self.type_in(form)
+        type_ = self.type_in(resource)
         if not isinstance(document, dict):
             raise BadRequest("the result is no object")
         if (document.get("apiVersion") or type_.api_version, document.get("kind") or type_.kind) != type_:
@@ -172,7 +177,7 @@ class Attributes:
             self.obj = document
             return
         if self.subresource_type is None:
-            decoded = await run_in_thread_if_long(is_long, partial(object_of, form, document))
+            decoded = await run_in_thread_if_long(is_long, partial(object_of, resource, document))
         else:
             body = {key: value for key, value in document.items() if key not in ("apiVersion", "kind")}
             # As in Go, unknown fields are ignored, and a null in a list becomes the zero value.
@@ -180,15 +185,15 @@ class Attributes:
         if decoded.problems:
             raise BadRequest(str(decoded.problems[0].violation()))
         obj = decoded.message
-        if self.subresource_type is None and not form.stored.is_built_in:
+        if self.subresource_type is None and not resource.stored.is_built_in:
             # Convert a custom object back to the apiVersion of `self.obj`, in which the write continues.
-            original_form = self.kinds.named(self.obj.apiVersion, form.kind) or self.form
-            if original_form.api_version != form.api_version:
-                obj = copy_of((await self.convert([obj], original_form))[0])
+            original_resource = self.kinds.named(self.obj.apiVersion, resource.kind) or self.resource
+            if original_resource.api_version != resource.api_version:
+                obj = copy_of((await self.convert([obj], original_resource))[0])
         await run_in_thread_if_long(is_long, partial(self.set_object, obj))
 
-    def admission_request(self, form: Resource) -> Json:
-        """Returns the AdmissionRequest for a rule that matches `form`, without uid, object and oldObject."""
+    def admission_request(self, resource: Resource) -> Json:
+        """Returns the AdmissionRequest for a match of `resource`, without uid, object and oldObject."""
         author = self.author
         user = {
             "username": author.name,
@@ -197,11 +202,11 @@ class Attributes:
             "extra": {key: list(values) for key, values in (author.extra or {}).items()},
         }
         fields = {
-            "kind": _group_version_kind(self.type_in(form)),
-            "resource": _group_version_resource(form),
+            "kind": _group_version_kind(self.type_in(resource)),
+            "resource": _group_version_resource(resource),
             "subResource": self.subresource,
-            "requestKind": _group_version_kind(self.type_in(self.form)),
-            "requestResource": _group_version_resource(self.form),
+            "requestKind": _group_version_kind(self.type_in(self.resource)),
+            "requestResource": _group_version_resource(self.resource),
             "requestSubResource": self.subresource,
             "name": self.name,
             "namespace": self.namespace,
@@ -232,7 +237,7 @@ class Attributes:
     def forbidden(self, why: str) -> Forbidden:
         """Returns an error such as `pods "web" is forbidden: WHY`."""
         name = self.name or (self.obj.metadata.generateName if hasattr(self.obj, "metadata") else "")
-        return forbidden(self.form.resource, name, why)
+        return forbidden(self.resource.resource, name, why)
 
 
 def _encode_json(value: Json | None) -> bytes:
@@ -244,5 +249,5 @@ def _group_version_kind(type_: ObjectType) -> Json:
     return {"group": group, "version": version, "kind": type_.kind}
 
 
-def _group_version_resource(form: Resource) -> Json:
-    return {"group": form.group, "version": form.version, "resource": form.plural}
+def _group_version_resource(resource: Resource) -> Json:
+    return {"group": resource.group, "version": resource.version, "resource": resource.plural}

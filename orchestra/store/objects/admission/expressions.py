@@ -6,8 +6,8 @@ milliseconds, and is repeated in a thread if it exceeds that.
 CEL evaluation is synchronous, but the variable `authorizer` needs an asynchronous authorization check. So an
 evaluation is aborted when it needs a decision that is not known yet, and is repeated once that is known.
 
-The parameter `form` is the API version that a webhook or policy asks for, and its expressions see the objects
-converted to that. "Programs" are its compiled expressions.
+The expressions of a webhook or policy see the objects in the API version that it asks for. "Programs" are its
+compiled expressions.
 """
 
 import asyncio
@@ -40,7 +40,9 @@ class _AuthorizationNeeded(Exception):
     """Aborts an evaluation that needs a new authorization decision. The argument is the AccessCheck."""
 
 
-async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, form: Resource) -> bool | str:
+async def conditions_hold(
+    conditions: Sequence[Any], attributes: Attributes, resource: Resource
+) -> bool | str:
     """Evaluates a webhook's `matchConditions` for a request.
 
     Returns whether they hold, or the text of an error, to which the failure policy applies.
@@ -51,7 +53,7 @@ async def conditions_hold(conditions: Sequence[Any], attributes: Attributes, for
     if texts not in programs_by_texts:
         programs_by_texts[texts] = await compile_programs(texts)
     expressions = Expressions(attributes)
-    return await expressions.run(programs_by_texts[texts], form, params=None, evaluate=Evaluation.match)
+    return await expressions.run(programs_by_texts[texts], resource, params=None, evaluate=Evaluation.match)
 
 
 def _new_program_cache(snapshot: ConfigurationSnapshot) -> dict[ExpressionTexts, AdmissionPrograms]:
@@ -79,7 +81,7 @@ class Expressions:
     async def run(
         self,
         programs: AdmissionPrograms,
-        form: Resource,
+        resource: Resource,
         params: Json | None,
         evaluate: Callable[[Evaluation], T],
     ) -> T:
@@ -88,7 +90,7 @@ class Expressions:
         params: the policy's parameter object, if any.
         Raises: ApiError.
         """
-        values = await self._values(programs.used_variables, form) | {"params": params}
+        values = await self._values(programs.used_variables, resource) | {"params": params}
         is_cheap = True
         while True:
             if self._inline_budget.cost_left < QUICK_COST // 2:
@@ -115,21 +117,21 @@ class Expressions:
             raise _AuthorizationNeeded(access_check)
         return self._decisions[access_check]
 
-    async def _values(self, names: set[str], form: Resource) -> dict[str, Any]:
+    async def _values(self, names: set[str], resource: Resource) -> dict[str, Any]:
         """Returns the values of the CEL variables in `names`, which are those that the expressions use."""
         attributes = self._attributes
         values = dict[str, Any]()
         if "object" in names or "oldObject" in names:
-            values["object"], values["oldObject"] = await attributes.documents(form)
+            values["object"], values["oldObject"] = await attributes.documents(resource)
         if "request" in names:
-            values["request"] = attributes.admission_request(form)
+            values["request"] = attributes.admission_request(resource)
         if "namespaceObject" in names:
             values["namespaceObject"] = await self._namespace()
         authorizer = values["authorizer"] = Authorizer(self._decide)
         if "authorizer.requestResource" in names:
             request_check = AccessCheck(
-                group=attributes.form.group,
-                resource=attributes.form.plural,
+                group=attributes.resource.group,
+                resource=attributes.resource.plural,
                 subresource=attributes.subresource,
                 namespace=attributes.namespace,
                 name=attributes.name,
@@ -140,7 +142,7 @@ class Expressions:
     async def _namespace(self) -> Json | None:
         attributes = self._attributes
         # A request about a Namespace has no `namespaceObject`.
-        if attributes.form.stored is NAMESPACE:
+        if attributes.resource.stored is NAMESPACE:
             return None
         namespace = await attributes.namespace_object()
         if namespace is None:

@@ -1,6 +1,6 @@
 """Matches a request against the rules and selectors of a webhook, an admission policy or a policy binding.
 
-With `matchPolicy: Equivalent`, a rule that names one form of a kind, such as autoscaling/v1, also matches
+With `matchPolicy: Equivalent`, a rule that names one resource of a kind, such as autoscaling/v1, also matches
 requests for the others.
 """
 
@@ -41,37 +41,39 @@ class MatchRule:
             ((resource, subresource), (resource, _ANY), (_ANY, subresource), (_ANY, _ANY))
         )
 
-    def matches_form(self, form: Resource) -> bool:
-        """Returns whether the rule matches the group, the version and the scope of a form."""
+    def matches_resource(self, resource: Resource) -> bool:
+        """Returns whether the rule matches the group, the version and the scope of a resource."""
         return (
-            (form.group in self._groups or _ANY in self._groups)
-            and (form.version in self._versions or _ANY in self._versions)
-            and self._scope in (_ANY, "Namespaced" if form.namespaced else "Cluster")
+            (resource.group in self._groups or _ANY in self._groups)
+            and (resource.version in self._versions or _ANY in self._versions)
+            and self._scope in (_ANY, "Namespaced" if resource.namespaced else "Cluster")
         )
 
     def matches_name(self, name: str) -> bool:
         return not self._names or name in self._names
 
 
-def matching_form(rules: Sequence[MatchRule], is_equivalent: bool, attributes: Attributes) -> Resource | None:
-    """Returns the form in which one of the rules matches a request, or None if no rule matches.
+def matching_resource(
+    rules: Sequence[MatchRule], is_equivalent: bool, attributes: Attributes
+) -> Resource | None:
+    """Returns the API version in which one of the rules matches a request, or None if no rule matches.
 
-    The request's own form is preferred. `is_equivalent` is whether the matchPolicy is Equivalent.
+    The request's own resource is preferred. `is_equivalent` is whether the matchPolicy is Equivalent.
     """
-    requested_form = attributes.form
+    requested_resource = attributes.resource
     operation = attributes.operation
     subresource = attributes.subresource
-    # All forms of a kind have the same plural name, so this filter holds for each of them.
+    # All resources of a kind have the same plural name, so this filter holds for each of them.
     rules = [
         each
         for each in rules
-        if each.matches_operation(operation, requested_form.plural, subresource)
+        if each.matches_operation(operation, requested_resource.plural, subresource)
         and each.matches_name(attributes.name)
     ]
-    if any(each.matches_form(requested_form) for each in rules):
-        return requested_form
-    others = attributes.equivalent_forms if rules and is_equivalent else ()
-    return next((form for each in rules for form in others if each.matches_form(form)), None)
+    if any(each.matches_resource(requested_resource) for each in rules):
+        return requested_resource
+    others = attributes.equivalent_resources if rules and is_equivalent else ()
+    return next((resource for each in rules for resource in others if each.matches_resource(resource)), None)
 
 
 class MatchSelectors:
@@ -88,7 +90,7 @@ class MatchSelectors:
         if not self.objects.everything and not any(map(self.objects.matches, attributes.labels)):
             return False
         # A Namespace is matched by its own labels.
-        is_namespace = attributes.form.stored is NAMESPACE
+        is_namespace = attributes.resource.stored is NAMESPACE
         if self.namespaces.everything or not (is_namespace or attributes.namespace):
             return True
         if is_namespace:

@@ -139,7 +139,7 @@ class WriteReview:
         request = self._request
         attributes = self._attributes
         if attributes.subresource_type is _SCALE:
-            attributes.obj = scaling.scale_of(request.obj, request.write_options.view)
+            attributes.obj = scaling.scale_of(request.obj, request.write_options.resource)
         elif request.operation is not DELETE:
             attributes.obj = copy_of(request.obj)
             if packed_managed_fields is not None:
@@ -166,7 +166,7 @@ class WriteReview:
         if self._attributes.subresource_type is _SCALE:
             # With a number as `current_replicas`, this would fail unless the object has that many replicas.
             request.obj = scaling.with_scale(
-                request.obj, obj, current_replicas=None, version=request.write_options.view
+                request.obj, obj, current_replicas=None, version=request.write_options.resource
             )
         else:
             # As in Kubernetes, no manager owns the fields that a webhook sets, unless the webhook also
@@ -240,7 +240,7 @@ class ReviewDispatcher:
         operation = request.operation.value
         attributes = self._attributes(
             operation,
-            request.write_options.view or self._default_form(kind, request.obj),
+            request.write_options.resource or self._default_resource(kind, request.obj),
             # Some of Orchestra's controllers update a whole object where Kubernetes' would write, say, its
             # status subresource. They set `author.subresource`, so that the same webhook rules match.
             "" if request.operation is DELETE else request.subresource or author.subresource,
@@ -255,7 +255,7 @@ class ReviewDispatcher:
             return None
         if request.subresource == "scale":
             attributes.subresource_type = _SCALE
-            attributes.old = scaling.scale_of(request.existing, request.write_options.view)
+            attributes.old = scaling.scale_of(request.existing, request.write_options.resource)
         _set_options(attributes, request.write_options, request.dry_run, request.delete_options)
         return WriteReview(request, attributes, matching, self.configurations)
 
@@ -265,9 +265,9 @@ class ReviewDispatcher:
         """Returns whether a rule of the cached configurations may match a CREATE of this subresource."""
         if self.configurations.current.is_empty:
             return False
-        form = self._default_form(kind)
+        resource = self._default_resource(kind)
         attributes = self._attributes(
-            CREATE.value, form, subresource, namespace, name, author, _UncachedLookups()
+            CREATE.value, resource, subresource, namespace, name, author, _UncachedLookups()
         )
         return any(each.wants(attributes) for each in self._reviewers)
 
@@ -298,9 +298,9 @@ class ReviewDispatcher:
             return obj
         operation = CONNECT if isinstance(obj, dict) else CREATE.value
         author = self._author()
-        form = resource if isinstance(resource, Resource) else self._default_form(resource)
+        served = resource if isinstance(resource, Resource) else self._default_resource(resource)
         make_attributes = partial(
-            self._attributes, operation, form, subresource, namespace, name, author, _UncachedLookups()
+            self._attributes, operation, served, subresource, namespace, name, author, _UncachedLookups()
         )
         if author.is_exempt or (
             trusts_cache and not any(each.wants(make_attributes()) for each in self._reviewers)
@@ -323,15 +323,15 @@ class ReviewDispatcher:
         reviewed: _SubresourceT = attributes.obj
         return reviewed
 
-    def _default_form(self, kind: Kind, obj: Any = None) -> Resource:
-        """Returns the form for a request that has no `view`. A custom object's apiVersion determines it."""
+    def _default_resource(self, kind: Kind, obj: Any = None) -> Resource:
+        """Returns the resource for a request that names none. A custom object's apiVersion determines it."""
         api_version = kind.api_version if kind.is_built_in else obj.apiVersion
         return self._kinds.named(api_version, kind.kind) or Resource(kind, api_version)
 
     def _attributes(
         self,
         operation: str,
-        form: Resource,
+        resource: Resource,
         subresource: str,
         namespace: str,
         name: str,
@@ -343,7 +343,7 @@ class ReviewDispatcher:
         deadline = math.inf if budget_seconds is None else asyncio.get_running_loop().time() + budget_seconds
         return Attributes(
             operation,
-            form,
+            resource,
             subresource,
             namespace,
             name,

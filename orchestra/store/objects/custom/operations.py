@@ -1,8 +1,7 @@
 """The write requests that create and update custom objects.
 
-The attribute `form` is the CRD version that the request uses, such as v1beta1. An object goes through
-defaulting, admission and validation in that version. In `commit`, the `converter` converts it to the storage
-version, if necessary through the conversion webhook.
+An object goes through defaulting, admission and validation in the request's version. In `commit`, the
+`converter` converts it to the storage version, if necessary through the conversion webhook.
 
 A custom object has typed metadata, and keeps all its other fields as JSON in `content`. To "settle" the
 content is to prune it and set its defaults by the version's schema. An object's `schemaHash` is the hash of
@@ -33,7 +32,7 @@ T = TypeVar("T")
 class _CustomWrite(WriteRequest[CustomObject]):
     """The steps that the create and the update of a custom object have in common."""
 
-    form: CustomVersion
+    version: CustomVersion
     converter: Converter
     # The currently stored object, unconverted. `old` is this object in the request's version. None for a
     # create.
@@ -42,13 +41,13 @@ class _CustomWrite(WriteRequest[CustomObject]):
     _settled: bytes | None = None
 
     def with_version(
-        self, form: CustomVersion, converter: Converter, stored: CustomObject | None = None
+        self, version: CustomVersion, converter: Converter, stored: CustomObject | None = None
     ) -> Self:
         """Sets the attributes that only a custom object's request has, and returns the request."""
-        self.form = form
+        self.version = version
         self.converter = converter
         self.stored = stored
-        if self.write_options.strict and self.obj.schemaHash == form.schema_hash:
+        if self.write_options.strict and self.obj.schemaHash == version.schema_hash:
             # The content was already settled when the client's request was decoded, to report unknown fields.
             self._settled = self.obj.content
         return self
@@ -61,7 +60,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
     async def run_pure_step(self, step: Callable[[], T]) -> T:
         """Runs `step`, in a thread if the object is large or a large schema has yet to be compiled."""
         return await run_in_thread_if_long(
-            self.is_large or (self.form.is_slow_to_load and not self.is_verbatim), step
+            self.is_large or (self.version.is_slow_to_load and not self.is_verbatim), step
         )
 
     def set_defaults(self) -> None:
@@ -69,13 +68,13 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self._drop_misplaced_namespace()
         if self.is_verbatim:
             return
-        self.form.adopt(obj)
+        self.version.adopt(obj)
         self._drop_repeated_owners()
         if obj.content == self._settled:
             return
-        for each in self.form.normalize(obj):
+        for each in self.version.normalize(obj):
             if each.reason != UNKNOWN:
-                raise BadRequest(f'{self.form.singular} "{self.name}": {each.violation()}')
+                raise BadRequest(f'{self.version.singular} "{self.name}": {each.violation()}')
             if not self.write_options.strict:
                 self.write_options.warn(str(each.violation()))
         self._settled = obj.content
@@ -91,7 +90,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
             return []
         warnings: list[str] = []
         is_status = self.subresource == "status"
-        found = rules.violations(self.form, self.obj, self.old, status_only=is_status, warnings=warnings)
+        found = rules.violations(self.version, self.obj, self.old, status_only=is_status, warnings=warnings)
         for each in warnings:
             self.write_options.warn(each)
         return found
@@ -110,7 +109,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         if self.stored is not None and _is_same(self.obj, self.stored):
             return Written(self.existing)
         # Convert the response before the commit, so that a failing webhook cannot fail a committed write.
-        [response] = await self.converter.converted([as_read], self.form)
+        [response] = await self.converter.converted([as_read], self.version)
         written = await committer.commit(self, kv)
         if isinstance(written, WriteConflict) or response is written.obj:
             return written
@@ -119,9 +118,9 @@ class _CustomWrite(WriteRequest[CustomObject]):
 
     async def _convert(self) -> CustomObject:
         """Converts `obj` to the storage version. Returns it with the defaults that a later read will add."""
-        storage = self.form.definition.storage  # The CRD's storage version.
+        storage = self.version.definition.storage  # The CRD's storage version.
         obj = self.obj
-        obj.schemaHash = self.form.schema_hash if obj.content == self._settled else 0
+        obj.schemaHash = self.version.schema_hash if obj.content == self._settled else 0
         [obj] = await self.converter.converted([obj], storage)
         is_long = estimate_work_bytes(obj.content) > OFFLOAD_THRESHOLD_BYTES or storage.is_slow_to_load
         as_read: CustomObject = await run_in_thread_if_long(
@@ -154,7 +153,7 @@ class CustomCreate(_CustomWrite, CreateWrite[CustomObject]):
     def prepare(self, now_ns: int) -> bool:
         # A webhook may have changed the object.
         self.set_defaults()
-        if self.form.has_status:
+        if self.version.has_status:
             # With a status subresource, a create cannot set the status.
             self.obj.content = rules.with_status_of(self.obj.content, b"")
         return CreateWrite.prepare(self, now_ns)
@@ -170,7 +169,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
     stored: CustomObject
 
     # True for a write by one of Orchestra's controllers, which does not ask for a particular CRD version.
-    # `old` is then `stored` itself, and `form` is the version in which that object is stored.
+    # `old` is then `stored` itself, and `version` is the one in which that object is stored.
     is_unconverted = False
 
     @property
@@ -189,7 +188,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
             self.obj = copy_of(old)
             self.obj.content = rules.with_status_of(old.content, wanted.content)
         else:
-            if self.form.has_status:
+            if self.version.has_status:
                 wanted.content = rules.with_status_of(wanted.content, old.content)
             # A different `schemaHash` must not count as a change. `_convert` sets the hash that is stored.
             wanted.schemaHash = old.schemaHash
@@ -204,12 +203,12 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
 
         Such an update must not be skipped, because storage version migration relies on it.
         """
-        storage = self.form.definition.storage
+        storage = self.version.definition.storage
         stored = self.stored
         return bool(
             stored.apiVersion != storage.api_version
             # `old` is `stored` after settling. They differ if the schema has gained a default, for example.
-            or (self.form is storage and stored.content != self.old.content)
+            or (self.version is storage and stored.content != self.old.content)
         )
 
     def violations(self) -> list[Violation]:

@@ -18,7 +18,7 @@ from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.ownership import recording
 from orchestra.objects.ownership.layouts import Layout
-from orchestra.objects.ownership.scopes import CustomVersionForm, WriteScope
+from orchestra.objects.ownership.scopes import CustomServedVersion, WriteScope
 from orchestra.store.objects.admission.contract import run_in_thread_if_long, weight_of
 from orchestra.store.objects.custom.conversion import Converter
 from orchestra.store.objects.custom.operations import CustomCreate, CustomUpdate
@@ -43,31 +43,33 @@ class CustomWriter:
     def with_current_version(
         self, kind: Kind, write_options: WriteOptions, api_version: str = ""
     ) -> WriteOptions:
-        """Returns the options with `view` set to a version of the current CRD.
+        """Returns the options with `resource` set to a version of the current CRD.
 
-        The version is that of the existing `view`, or else `api_version`, or else the CRD's storage version.
-        Each attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
+        The version is that of the existing `resource`, or else `api_version`, or else the CRD's storage
+        version. Each attempt of a write calls this again, because the CRD may have changed. Raises: NotFound.
         """
         definition = cast("CustomDefinition | None", self._kinds.definition(kind))
         if definition is None:
             raise NotFound("the server could not find the requested resource", kind=kind.resource)
-        api_version = api_version if write_options.view is None else write_options.view.api_version
-        form = definition.versions.get(api_version) if api_version else definition.storage
-        if form is None:
+        api_version = api_version if write_options.resource is None else write_options.resource.api_version
+        version = definition.versions.get(api_version) if api_version else definition.storage
+        if version is None:
             raise NotFound(f'{kind.resource} have no version "{api_version.rpartition("/")[2][:64]}"')
-        return write_options if form is write_options.view else replace(write_options, view=form)
+        return (
+            write_options if version is write_options.resource else replace(write_options, resource=version)
+        )
 
     def with_stored_version(self, kind: Kind, write_options: WriteOptions, stored: Any) -> WriteOptions:
-        """Returns the options with `view` defaulted to the stored object's version, to avoid a conversion."""
+        """Defaults the options' `resource` to the stored object's version, to avoid a conversion."""
         definition = self._kinds.definition(kind)
-        if write_options.view is not None or definition is None:
+        if write_options.resource is not None or definition is None:
             return write_options
-        return replace(write_options, view=definition.versions.get(stored.apiVersion, definition.storage))
+        return replace(write_options, resource=definition.versions.get(stored.apiVersion, definition.storage))
 
     async def create(self, generic: CreateWrite[Any]) -> CreateWrite[Any]:
         """Turns a plain CreateWrite into a CustomCreate, in the version that its write options name."""
         write_options = self.with_current_version(generic.kind, generic.write_options)
-        form = cast("CustomVersion", write_options.view)
+        version = cast("CustomVersion", write_options.resource)
         request: CustomCreate = CustomCreate(
             generic.kind,
             generic.obj,
@@ -76,7 +78,7 @@ class CustomWriter:
             packed_managed_fields=generic.packed_managed_fields,
             uid=generic.uid,
             name_suffix=generic.name_suffix,
-        ).with_version(form, self._converter)
+        ).with_version(version, self._converter)
         await self._default_and_record(request)
         return request
 
@@ -93,24 +95,24 @@ class CustomWriter:
         """Returns the request that updates a stored object, or None if there is nothing to write.
 
         make: returns the desired object (None to write nothing), and its packed managed fields (None to have
-            them computed). It gets the old object in the version `write_options.view`. Without a view it gets
-            the object as stored, which needs no webhook.
+            them computed). It gets the old object in the version `write_options.resource`. Without one it
+            gets the object as stored, which needs no webhook.
         size: about how many bytes `make` processes in addition to the old object.
         Raises: NotFound for a subresource that the version lacks; InternalError if a conversion fails.
         """
         old = stored
         # A controller's write names no version, and so works on the object as it is stored.
-        is_unconverted = write_options.view is None
+        is_unconverted = write_options.resource is None
         write_options = self.with_current_version(kind, self.with_stored_version(kind, write_options, stored))
-        form = cast("CustomVersion", write_options.view)
+        version = cast("CustomVersion", write_options.resource)
         name = stored.metadata.name
         # Whether the version has the subresource. "" stands for the object itself.
-        if not {"": True, "status": form.has_status, "scale": form.scalable}.get(subresource):
+        if not {"": True, "status": version.has_status, "scale": version.scalable}.get(subresource):
             raise NotFound(
                 f'{kind.resource} have no subresource "{subresource}"', kind=kind.resource, name=name
             )
         if not is_unconverted:
-            [old] = await self._converter.served([stored], form)
+            [old] = await self._converter.served([stored], version)
         scope = self._scope_factory.scope(kind, subresource, write_options)
         if is_unconverted:
             new, packed_fields = make(scope, write_options, old)
@@ -123,7 +125,7 @@ class CustomWriter:
             return None
         request: CustomUpdate = CustomUpdate(
             kind, new, old, subresource, dry_run, write_options, packed_managed_fields=packed_fields
-        ).with_version(form, self._converter, stored=stored)
+        ).with_version(version, self._converter, stored=stored)
         request.is_unconverted = is_unconverted
         await self._default_and_record(request)
         return request
@@ -139,7 +141,7 @@ class CustomWriter:
         old = request.old
         scope = self._scope_factory.scope(request.kind, request.subresource, request.write_options)
         pack = partial(recording.pack_after_write, new=new, old=old)
-        if old is not None and new.content != old.content and request.form.definition.webhook:
+        if old is not None and new.content != old.content and request.version.definition.webhook:
             # A failure of the webhook (InternalError) must not fail the write. The managed fields are then
             # computed from the unconverted objects instead.
             with suppress(InternalError):
@@ -158,15 +160,16 @@ class CustomWriter:
         is_long: whether to run the step in a thread.
         Raises: InternalError if a conversion fails.
         """
-        form = cast("CustomVersion", scope.form)
-        is_long = is_long or form.is_slow_to_load
-        if form.definition.webhook:
+        version = cast("CustomVersion", scope.version)
+        is_long = is_long or version.is_slow_to_load
+        if version.definition.webhook:
             # The converted objects, by (target apiVersion, encoded source object).
             conversions: dict[tuple[str, bytes], custom.CustomObject] = {}
-            forms = {
-                name: _CachedConversions(each, conversions) for name, each in form.definition.versions.items()
+            versions = {
+                name: _CachedConversions(each, conversions)
+                for name, each in version.definition.versions.items()
             }
-            scope = scope._replace(form=forms[form.api_version], form_of=forms.get)
+            scope = scope._replace(version=versions[version.api_version], version_of=versions.get)
         while True:
             try:
                 return await run_in_thread_if_long(is_long, partial(step, scope))
@@ -179,7 +182,7 @@ class _ConversionNeeded(Exception):
     """Aborts a step that needs a conversion. The arguments are the cache key, the version and the object."""
 
 
-class _CachedConversions(CustomVersionForm):
+class _CachedConversions(CustomServedVersion):
     """Wraps a version, so that converting an object to it (`from_stored`) uses only a cache.
 
     If the result is not in the cache, `from_stored` raises `_ConversionNeeded`.
@@ -188,35 +191,35 @@ class _CachedConversions(CustomVersionForm):
     """
 
     def __init__(
-        self, form: CustomVersion, conversions: "dict[tuple[str, bytes], custom.CustomObject]"
+        self, version: CustomVersion, conversions: "dict[tuple[str, bytes], custom.CustomObject]"
     ) -> None:
-        self._form = form
+        self._version = version
         self._conversions = conversions
-        self.api_version = form.api_version
-        self.kind = form.kind
-        self.message = form.message
-        self.replicas_path = form.replicas_path
+        self.api_version = version.api_version
+        self.kind = version.kind
+        self.message = version.message
+        self.replicas_path = version.replicas_path
 
     @property
     def has_status(self) -> bool:
-        return self._form.has_status
+        return self._version.has_status
 
     @property
     def layout(self) -> Layout:
-        return self._form.layout
+        return self._version.layout
 
     def replicas(self, obj: Any) -> int:
-        return self._form.replicas(obj)
+        return self._version.replicas(obj)
 
     def from_stored(self, obj: Any) -> Any:
         if obj.apiVersion == self.api_version:
             return obj
         key = self.api_version, obj.SerializeToString(deterministic=True)
         if key not in self._conversions:
-            raise _ConversionNeeded(key, self._form, obj)
+            raise _ConversionNeeded(key, self._version, obj)
         return self._conversions[key]
 
     def to_stored(self, obj: Any) -> Any:
         # Like CustomVersion's `to_stored`, this does not convert to the storage version, so it needs no
         # webhook.
-        return self._form.adopt(obj)
+        return self._version.adopt(obj)

@@ -51,11 +51,13 @@ class LeaseReader:
     def __init__(self, objects: ObjectStore) -> None:
         self._objects = objects
 
-    async def get_encoded(self, kind: Kind, namespace: str, name: str, form: Resource | None = None) -> bytes:
+    async def get_encoded(
+        self, kind: Kind, namespace: str, name: str, resource: Resource | None = None
+    ) -> bytes:
         """Reads one Lease as protobuf bytes. Raises: NotFound."""
         objects = self._objects
         try:
-            return await objects.get_encoded(kind, namespace, name, form)
+            return await objects.get_encoded(kind, namespace, name, resource)
         except NotFound:
             derived = None
             with contextlib.suppress(NotFound):
@@ -79,7 +81,7 @@ class LeaseReader:
         revision: int = 0,
         exact: bool = False,
         expiring: bool = False,
-        form: Resource | None = None,
+        resource: Resource | None = None,
     ) -> EncodedPage:
         """Lists one page of Leases, like `ObjectStore.list_encoded`."""
         objects = self._objects

@@ -57,14 +57,14 @@ class ApplyingWriter(Writer):
         old = None
         # The object as JSON, with its new last-applied annotation.
         manifest = await self._run_pure(
-            kind, write_options, work_bytes, partial(patching.applied_manifest, obj, write_options.view)
+            kind, write_options, work_bytes, partial(patching.applied_manifest, obj, write_options.resource)
         )
 
         def merge_into(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":
             """Returns the stored object `found` merged with the manifest, or None if nothing changes."""
             nonlocal old
             old = found
-            new = patching.three_way_merged(kind, found, manifest, write_options.view)
+            new = patching.three_way_merged(kind, found, manifest, write_options.resource)
             if new is not None and obj.metadata.resourceVersion:
                 new.metadata.resourceVersion = obj.metadata.resourceVersion
             return new
@@ -113,20 +113,20 @@ class ApplyingWriter(Writer):
 
         Returns the object, and whether it was created.
 
-        body: the manifest as parsed JSON. It must have the API version of `write_options.view`, or any
-            version of the kind if `view` is None. For the subresource "scale" it is a Scale.
+        body: the manifest as parsed JSON. It must have the API version of `write_options.resource`, or any
+            version of the kind if `resource` is None. For the subresource "scale" it is a Scale.
         force: whether to take over conflicting fields from other managers.
         Raises: Conflict, which lists the fields that other managers own; BadRequest; Invalid; NotFound.
         """
         if not write_options.manager:
             raise BadRequest("a server-side apply needs the name of a field manager")
         api_version = str(body.get("apiVersion")) if isinstance(body, dict) else ""
-        if write_options.view is None:
+        if write_options.resource is None:
             write_options = self._with_custom_version(
-                kind, replace(write_options, view=self._managers.form_in_version(kind, api_version))
+                kind, replace(write_options, resource=self._managers.resource_in_version(kind, api_version))
             )
         if subresource == "scale":
-            scaling.check_scalable(write_options.view or kind, name)
+            scaling.check_scalable(write_options.resource or kind, name)
         elif kind.is_built_in:
             lifecycle.check_has_subresource(kind, subresource, name)
         scope = self._managers.scope(kind, subresource, write_options)
@@ -137,12 +137,12 @@ class ApplyingWriter(Writer):
             if not kind.is_built_in:
                 # Called only for its check: it raises if the body is too large.
                 json_size(body, PATCH_BYTES_MAX)
-            return validate_configuration(SCALE if subresource == "scale" else scope.form, body)
+            return validate_configuration(SCALE if subresource == "scale" else scope.version, body)
 
         config = await self._run_pure(kind, write_options, work_bytes, parse_manifest)
 
         def merge(scope: WriteScope, write_options: WriteOptions, old: ApiObject) -> tuple[ApiObject, bytes]:
-            new, packed_managed_fields = _merge_manifest(scope, old, config, force, write_options.view)
+            new, packed_managed_fields = _merge_manifest(scope, old, config, force, write_options.resource)
             _check_name_and_namespace(kind, new, namespace, name)
             return new, packed_managed_fields
 
@@ -166,7 +166,7 @@ class ApplyingWriter(Writer):
             )
 
         async def create() -> CreateWrite:
-            merge_into_empty = partial(_merge_manifest, scope, None, config, force, write_options.view)
+            merge_into_empty = partial(_merge_manifest, scope, None, config, force, write_options.resource)
             new, packed_managed_fields = await self._run_pure(
                 kind, write_options, work_bytes, merge_into_empty
             )
@@ -203,14 +203,14 @@ class ApplyingWriter(Writer):
 
 
 def _merge_manifest(
-    scope: WriteScope, old: ApiObject | None, config: dict[str, Any], force: bool, view: Resource | None
+    scope: WriteScope, old: ApiObject | None, config: dict[str, Any], force: bool, resource: Resource | None
 ) -> tuple[ApiObject, bytes]:
     """Merges the manifest `config` into `old`. Returns the new object and its packed managed fields."""
     if scope.subresource != "scale":
         new, packed_managed_fields = recording.apply_to_object(scope, old, config, force=force)
-        if view is not None:
+        if resource is not None:
             # For a custom kind, this rejects nulls that the schema does not allow.
-            view.check_applied(new, config, scope.subresource)
+            resource.check_applied(new, config, scope.subresource)
         if kind_of(new) in SCALE_TO_ZERO_KINDS and waking_replicas(new) and sets_zero_replicas(config):
             # The manifest asks for zero replicas explicitly, so traffic must not start the workload again.
             new.metadata.annotations[ASLEEP] = STAYS_DOWN
@@ -218,9 +218,9 @@ def _merge_manifest(
     # Only an apply of a whole object can create one.
     assert old is not None
     scale, packed_managed_fields = recording.apply_to_scale(
-        scope, old, scaling.scale_of(old, view), config, force=force
+        scope, old, scaling.scale_of(old, resource), config, force=force
     )
-    new = scaling.with_scale(old, scale, current_replicas=None, version=view)
+    new = scaling.with_scale(old, scale, current_replicas=None, version=resource)
     new.metadata.name = scale.metadata.name
     new.metadata.namespace = scale.metadata.namespace
     return new, packed_managed_fields

@@ -97,8 +97,8 @@ def patched(
 
     Raises: BadRequest for a malformed patch, Invalid for a result that is not a valid object of the kind.
     """
-    form = write_options.view
-    shown = old if form is None else form.from_stored(old)
+    resource = write_options.resource
+    shown = old if resource is None else resource.from_stored(old)
     # Most of a patch's cost is the conversion to JSON and back, so the parts that it cannot change skip that.
     untouched = _untouched_parts(shown, patch_type, patch)
     rest = copy_of(shown) if untouched else shown
@@ -107,11 +107,11 @@ def patched(
     if patch_type == "strategic" and not kind.is_built_in:
         raise BadRequest(f"{kind.resource} take no strategic merge patch: use a merge patch or a JSON patch")
     new = _apply_patch(
-        rest, ((form or kind).api_version, kind.kind), patch_type, patch, write_options, parse_problems
+        rest, ((resource or kind).api_version, kind.kind), patch_type, patch, write_options, parse_problems
     )
     for part in untouched:
         getattr(new, part).CopyFrom(getattr(shown, part))
-    return new if form is None else form.to_stored(new)
+    return new if resource is None else resource.to_stored(new)
 
 
 def _untouched_parts(old: ApiObject, patch_type: str, patch: Any) -> list[str]:
@@ -136,13 +136,13 @@ def patched_scale(
 
     Raises: NotFound for a kind that cannot be scaled; BadRequest, Invalid.
     """
-    check_scalable(write_options.view or kind, old.metadata.name)
+    check_scalable(write_options.resource or kind, old.metadata.name)
     scale = _apply_patch(
-        scale_of(old, write_options.view), _SCALE_TYPE, patch_type, patch, write_options, parse_problems
+        scale_of(old, write_options.resource), _SCALE_TYPE, patch_type, patch, write_options, parse_problems
     )
     if write_options.strict:
         check_same_name(scale.metadata, old.metadata)
-    return with_scale(old, scale, current_replicas=None, version=write_options.view)
+    return with_scale(old, scale, current_replicas=None, version=write_options.resource)
 
 
 def _apply_patch(
@@ -184,7 +184,7 @@ def _apply_patch(
         # not reported as unknown fields.
         problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
-        problems += cast("Any", write_options.view).normalize(decoded.message)
+        problems += cast("Any", write_options.resource).normalize(decoded.message)
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
     if write_options.strict:
@@ -228,7 +228,9 @@ def _check_type(
         raise invalid(type_[1], name, [Violation("patch", why)])
     # A strict patch must not remove apiVersion. The Scale subresource of a custom resource is exempt. Here
     # `old` is then a Scale, so `is_custom` is false although the request addresses a custom resource.
-    addresses_custom_resource = write_options.view is not None and not write_options.view.stored.is_built_in
+    addresses_custom_resource = (
+        write_options.resource is not None and not write_options.resource.stored.is_built_in
+    )
     if write_options.strict and not stated[0] and not addresses_custom_resource:
         raise BadRequest(why)
 
@@ -281,7 +283,7 @@ def _without_type(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
-def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, Any]:
+def applied_manifest(obj: ApiObject, resource: Resource | None = None) -> dict[str, Any]:
     """Returns the object as a manifest for apply, with its last-applied annotation added."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Moves stringData into data, so that a key which a later apply leaves out is removed from data.
@@ -289,7 +291,7 @@ def applied_manifest(obj: ApiObject, form: Resource | None = None) -> dict[str, 
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
     # The status is kept only for a custom kind without the status subresource.
-    if form is None or form.stored.is_built_in or form.has_status:
+    if resource is None or resource.stored.is_built_in or resource.has_status:
         manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
     for server_only in ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"):
@@ -354,7 +356,7 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
 
 
 def three_way_merged(
-    kind: Kind, current: ObjectT, manifest: Mapping[str, Any], form: Resource | None = None
+    kind: Kind, current: ObjectT, manifest: Mapping[str, Any], resource: Resource | None = None
 ) -> ObjectT | None:
     """Applies to `current` the changes from its last applied manifest to `manifest`. None means no change.
 
@@ -377,9 +379,9 @@ def three_way_merged(
         return None
     body = strategic_merge(kind.message, present, patch) if kind.is_built_in else merge_patch(present, patch)
     new: ObjectT = _decode_manifest(kind, current.metadata.name, body)
-    if form is not None:
+    if resource is not None:
         # For a custom object, this restores the apiVersion and kind that `_decode_manifest` has left out.
-        form.adopt(new)
+        resource.adopt(new)
     _forget_copied_requests(new, current, manifest)
     return new
 

@@ -77,8 +77,8 @@ MakeObject = Callable[[ObjectT, WriteOptions], ObjectT | None]
 class Writer:
     """The base class of ObjectStore, with the basic write verbs. `plugins` run after the built-in plugins.
 
-    A custom object is passed to a verb in the API version `write_options.view`, or in its own apiVersion if
-    that is None. All verbs except the deletes return the object in that version.
+    A custom object is passed to a verb in the API version `write_options.resource`, or in its own apiVersion
+    if that is None. All verbs except the deletes return the object in that version.
     """
 
     # ObjectStore sets these three attributes.
@@ -141,7 +141,7 @@ class Writer:
     def _with_custom_version(
         self, kind: Kind, write_options: WriteOptions, obj: ApiObject | None = None
     ) -> WriteOptions:
-        """For a custom kind, returns the options with `view` set to a version of its current CRD.
+        """For a custom kind, returns the options with `resource` set to a version of its current CRD.
 
         Raises: NotFound if the CRD or the version does not exist.
         """
@@ -155,7 +155,7 @@ class Writer:
         self, kind: Kind, write_options: WriteOptions, work_bytes: int, step: Callable[[], T]
     ) -> T:
         """Runs `step`, which does no I/O. It runs in a thread if it may take long."""
-        is_slow = write_options.view is not None and write_options.view.is_slow_to_load
+        is_slow = write_options.resource is not None and write_options.resource.is_slow_to_load
         return await run_pure_for_kind(kind, work_bytes > OFFLOAD_THRESHOLD_BYTES or is_slow, step)
 
     def new_uid(self) -> str:
@@ -386,16 +386,16 @@ class Writer:
         """
         namespace, name = namespaced_name(kind, scale)
         write_options = self._with_custom_version(kind, write_options)
-        scaling.check_scalable(write_options.view or kind, name)
+        scaling.check_scalable(write_options.resource or kind, name)
 
         def make(old: Any, write_options: WriteOptions) -> Any:
             lifecycle.check_same_object(kind, old.metadata, scale.metadata.uid)
-            return scaling.with_scale(old, scale, current_replicas, write_options.view)
+            return scaling.with_scale(old, scale, current_replicas, write_options.resource)
 
         written = await self._rewrite(
             kind, namespace, name, make, subresource="scale", dry_run=dry_run, write_options=write_options
         )
-        return scaling.scale_of(written, write_options.view)
+        return scaling.scale_of(written, write_options.resource)
 
     async def delete(
         self,
@@ -455,7 +455,7 @@ class Writer:
         deleted: is called with each deleted object, as it was listed and in the order of the list.
         """
         delete = partial(self.delete, kind, options=options, write_options=write_options)
-        wanted = self._filter(kind, namespace, labels, fields, write_options.view)
+        wanted = self._filter(kind, namespace, labels, fields, write_options.resource)
         return await deleting.delete_matching(self._lister, wanted, delete, deleted)
 
     def _filter(
@@ -464,12 +464,12 @@ class Writer:
         namespace: str,
         labels: Selector | None,
         fields: FieldSelector | None,
-        view: Resource | None,
+        resource: Resource | None,
     ) -> Filter[ObjectT]:
-        """Returns a list's filter. For a custom kind, `fields` may use the selectableFields of `view`."""
-        if view is None or kind.is_built_in:
+        """Returns a list's filter. For a custom kind, `fields` may use the selectableFields of `resource`."""
+        if resource is None or kind.is_built_in:
             return Filter(kind, namespace, labels, fields)
-        return cast("Filter[ObjectT]", self._custom.reader.filter(view, namespace, labels, fields))
+        return cast("Filter[ObjectT]", self._custom.reader.filter(resource, namespace, labels, fields))
 
     async def allocate(
         self,

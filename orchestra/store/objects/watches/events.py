@@ -37,7 +37,7 @@ class ObjectEvent(Generic[ObjectT_co]):
         "_kind",
         "_previous",
         "_value",
-        "forms",
+        "encodings",
         "revision",
         "type",
         "versions",
@@ -55,9 +55,9 @@ class ObjectEvent(Generic[ObjectT_co]):
     ) -> None:
         self.type: ChangeType = type_
         self.revision = revision
-        # The event's serialized forms. The gRPC and REST APIs cache them here, with one key for each
+        # The event's encodings. The gRPC and REST APIs cache them here, with one key for each
         # encoding, so that watchers with the same encoding share the work.
-        self.forms: dict[Hashable, bytes] = {}
+        self.encodings: dict[Hashable, bytes] = {}
         # For a custom resource: caches copies of this event whose object is converted to another API version.
         # The key is that version's `Resource.serial`, a number that changes when the CRD is edited.
         self.versions: dict[int, ObjectEvent] | None = None

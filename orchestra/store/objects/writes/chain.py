@@ -136,15 +136,15 @@ class FieldManagers:
         """Returns the context for recording a write: its field manager, API version, subresource and time."""
         return WriteScope(
             write_options.manager,
-            write_options.view or self.form_in_version(kind, kind.api_version) or Resource(kind),
+            write_options.resource or self.resource_in_version(kind, kind.api_version) or Resource(kind),
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
-            lambda api_version: self.form_in_version(kind, api_version),
+            lambda api_version: self.resource_in_version(kind, api_version),
             # A non-strict write to a subresource such as `status` ignores changes to the metadata.
             writes_metadata=write_options.strict or subresource in ("", "scale"),
         )
 
-    def form_in_version(self, kind: Kind, api_version: str) -> Resource | None:
+    def resource_in_version(self, kind: Kind, api_version: str) -> Resource | None:
         """Returns the kind's Resource in an API version, or None. It also finds unserved versions of CRDs."""
         if (defined := self._kinds.definition(kind)) is not None:
             return defined.versions.get(api_version)

@@ -87,7 +87,7 @@ class WriteRequest(Request[ObjectT_co]):
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
-        resource = self.write_options.view
+        resource = self.write_options.resource
         # A resource's own `view` converts its objects to and from the stored version, and validates them.
         converter = None if resource is None else resource.view
         return [] if converter is None else converter.violations(self.obj, self.old)

@@ -35,14 +35,14 @@ async def names(world, kind, namespace="default"):
     return [obj.metadata.name for obj in (await world.objects.list(kind, namespace)).items]
 
 
-def test_the_registry_finds_each_form_until_the_kind_is_removed():
+def test_the_registry_finds_each_resource_until_the_kind_is_removed():
     kinds, told = Registry(), []
     kinds.follow(lambda kind: told.append(kinds.version))
     first, before = kinds.version, kinds.resources()
     kinds.add(defined := definition(*map(version, ("v1beta1", "v1", "v2", "v2alpha1"))))
     assert [one.version for one in kinds.resources()[len(before) :]] == ["v2", "v1", "v1beta1", "v2alpha1"]
     found = kinds.find("example.com", "v2", "widgets")
-    assert found is kinds.named("example.com/v2", "Widget") is defined.forms[2]
+    assert found is kinds.named("example.com/v2", "Widget") is defined.served_versions[2]
     kinds.add(definition())
     assert kinds.find("example.com", "v2", "widgets") is None
     assert kinds.stored().count(WIDGET) == 1

@@ -45,7 +45,7 @@ def definition(*versions, **more):
     return CustomDefinition(crd(*versions, **more))
 
 
-def custom(form, name, namespace="default", **content):
+def custom(resource, name, namespace="default", **content):
     """An object in one version of a definition, such as `definition().storage`."""
-    metadata = {"name": name, "namespace": namespace} if form.namespaced else {"name": name}
-    return object_of(form, {"metadata": metadata, **content}).message
+    metadata = {"name": name, "namespace": namespace} if resource.namespaced else {"name": name}
+    return object_of(resource, {"metadata": metadata, **content}).message

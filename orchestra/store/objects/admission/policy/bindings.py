@@ -14,7 +14,7 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.selectors import Selector
 from orchestra.store.objects.admission.attributes import Attributes
 from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
-from orchestra.store.objects.admission.matching import MatchRule, MatchSelectors, matching_form
+from orchestra.store.objects.admission.matching import MatchRule, MatchSelectors, matching_resource
 from orchestra.store.objects.lists.lister import ObjectPage
 
 if TYPE_CHECKING:
@@ -42,8 +42,8 @@ class ParameterSource(Protocol):
     async def list(self, kind: Kind, namespace: str = "", *, labels: Selector | None = None) -> ObjectPage:
         """Reads the selected objects."""
 
-    async def converted(self, objects: Sequence[ApiObject], form: Resource) -> Sequence[ApiObject]:
-        """Converts objects to the API version of `form`."""
+    async def converted(self, objects: Sequence[ApiObject], resource: Resource) -> Sequence[ApiObject]:
+        """Converts objects to the API version of `resource`."""
 
 
 class _ResourceMatcher:
@@ -57,15 +57,19 @@ class _ResourceMatcher:
         self._is_equivalent = match.matchPolicy != "Exact"
         self.selectors = MatchSelectors(match)
 
-    def matching_form(self, attributes: Attributes) -> Resource | None:
-        """Returns the form in which the rules match a request, or None if they do not match it.
+    def matching_resource(self, attributes: Attributes) -> Resource | None:
+        """Returns the API version in which the rules match a request, or None if they do not match it.
 
         Without resourceRules, every request matches unless it is excluded. With the matchPolicy Equivalent,
-        the result may be another form of the kind than the client has used.
+        the result may be another resource of the kind than the client has used.
         """
-        if self._excluded and matching_form(self._excluded, self._is_equivalent, attributes):
+        if self._excluded and matching_resource(self._excluded, self._is_equivalent, attributes):
             return None
-        return matching_form(self._rules, self._is_equivalent, attributes) if self._rules else attributes.form
+        return (
+            matching_resource(self._rules, self._is_equivalent, attributes)
+            if self._rules
+            else attributes.resource
+        )
 
 
 class PolicyBinding(NamedTuple):

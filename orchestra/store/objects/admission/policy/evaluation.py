@@ -55,18 +55,18 @@ class PolicyReview:
         self._warnings: dict[str, None] = {}
         self._audited_failures: list[Json] = []
 
-    async def apply(self, policy: BoundPolicy, form: Resource) -> None:
+    async def apply(self, policy: BoundPolicy, resource: Resource) -> None:
         """Evaluates a policy that matches the request. Raises: ApiError.
 
-        The policy's expressions see the request's objects converted to the API version of `form`.
+        The policy's expressions see the request's objects converted to the API version of `resource`.
         """
         attributes = self._attributes
         param_kind = policy.spec.paramKind
         if param_kind.kind and attributes.kinds.named(param_kind.apiVersion, param_kind.kind) is None:
             # A master that has just started may not know the kind yet.
             await self._objects.defined.catch_up()
-        params_form = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
-        if policy.spec.HasField("paramKind") and params_form is None:
+        params_resource = attributes.kinds.named(param_kind.apiVersion, param_kind.kind)
+        if policy.spec.HasField("paramKind") and params_resource is None:
             # Go prints a GroupVersionKind of the core group with a leading slash.
             slash = "" if "/" in param_kind.apiVersion else "/"
             kind = f"{slash}{param_kind.apiVersion}, Kind={param_kind.kind}"
@@ -78,18 +78,21 @@ class PolicyReview:
         evaluate = partial(Evaluation.verdict, spec=policy.spec)
         for binding in policy.bindings:
             if not (
-                binding.match.matching_form(attributes) and await binding.match.selectors.matches(attributes)
+                binding.match.matching_resource(attributes)
+                and await binding.match.selectors.matches(attributes)
             ):
                 continue
             try:
-                parameters = await self._parameters(params_form, binding.spec)
+                parameters = await self._parameters(params_resource, binding.spec)
             except _Misconfigured as error:
                 self._fail(policy, binding, f"failed to configure binding: {error}")
                 continue
             policy.programs = policy.programs or await compile_programs(policy_texts(policy.spec))
             for each in parameters:
-                params = None if params_form is None or each is None else document_of(params_form, each)
-                verdict = await self._expressions.run(policy.programs, form, params, evaluate)
+                params = (
+                    None if params_resource is None or each is None else document_of(params_resource, each)
+                )
+                verdict = await self._expressions.run(policy.programs, resource, params, evaluate)
                 self._record_failures(policy, binding, verdict)
                 for key, value in verdict.annotations:
                     if len(annotations[key]) < _REPORTED_MAX:
@@ -98,32 +101,32 @@ class PolicyReview:
             attributes.annotate(f"{policy.name}/{key}", ", ".join(values))
 
     async def _parameters(
-        self, form: Resource | None, binding: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
+        self, resource: Resource | None, binding: "admissionregistration.ValidatingAdmissionPolicyBindingSpec"
     ) -> Sequence[ApiObject | None]:
         """Returns the parameter objects of a binding, or [None] if it uses no parameters.
 
         Raises: _Misconfigured.
         """
-        if form is None or not binding.HasField("paramRef"):
+        if resource is None or not binding.HasField("paramRef"):
             return [None]
         reference = binding.paramRef
-        namespace = (reference.namespace or self._attributes.namespace) if form.namespaced else ""
-        if form.namespaced and not namespace:
+        namespace = (reference.namespace or self._attributes.namespace) if resource.namespaced else ""
+        if resource.namespaced and not namespace:
             raise _Misconfigured(
                 "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources"
             )
-        if reference.namespace and not form.namespaced:
+        if reference.namespace and not resource.namespaced:
             raise _Misconfigured("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
         found: Sequence[ApiObject]
         if reference.name:
-            found = await self._parameter_by_name(form.stored, namespace, reference.name)
+            found = await self._parameter_by_name(resource.stored, namespace, reference.name)
         else:
             labels = selector_from(reference.selector)
-            found = (await self._objects.list(form.stored, namespace, labels=labels)).items
+            found = (await self._objects.list(resource.stored, namespace, labels=labels)).items
         if not found and reference.parameterNotFoundAction == "Deny":
             raise _Misconfigured("no params found for policy binding with `Deny` parameterNotFoundAction")
         # Custom objects may be stored in another version than the one that paramKind names.
-        return found if form.stored.is_built_in else await self._objects.converted(found, form)
+        return found if resource.stored.is_built_in else await self._objects.converted(found, resource)
 
     async def _parameter_by_name(self, kind: Kind, namespace: str, name: str) -> list[ApiObject]:
         """Returns a list with the named parameter object, or an empty list if it does not exist.

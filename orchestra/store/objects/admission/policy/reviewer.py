@@ -34,7 +34,7 @@ class PolicyReviewer(Reviewer):
     def wants(self, attributes: Attributes) -> bool:
         """Returns whether the rules of any policy match the request, so that `validate` has to run."""
         return any(
-            each.match.matching_form(attributes) for each in attributes.snapshot.memoized(bound_policies)
+            each.match.matching_resource(attributes) for each in attributes.snapshot.memoized(bound_policies)
         )
 
     async def validate(self, attributes: Attributes) -> None:
@@ -43,7 +43,7 @@ class PolicyReviewer(Reviewer):
 
         review = PolicyReview(attributes, self._objects)
         for policy in attributes.snapshot.memoized(bound_policies):
-            matched_resource = policy.match.matching_form(attributes)
+            matched_resource = policy.match.matching_resource(attributes)
             if matched_resource and await policy.match.selectors.matches(attributes):
                 await review.apply(policy, matched_resource)
         review.finish()

@@ -70,7 +70,9 @@ class WebhookCaller:
         """Forgets the webhooks that are no longer configured."""
         self.records = {key: state for key, state in self.records.items() if key in keys}
 
-    async def call(self, hook: Hook, attributes: Attributes, form: Resource, round_: int = 0) -> list[Json]:
+    async def call(
+        self, hook: Hook, attributes: Attributes, resource: Resource, round_: int = 0
+    ) -> list[Json]:
         """Sends a request to a webhook, and returns the operations of its JSON patch.
 
         round_: 0 for the first call of a mutating webhook, and 1 for its reinvocation.
@@ -89,7 +91,7 @@ class WebhookCaller:
             seconds = author_seconds_left - _MARGIN_SECONDS
         outcome = "failed"
         try:
-            response, operations = await self._send_review(hook, state, attributes, form, seconds)
+            response, operations = await self._send_review(hook, state, attributes, resource, seconds)
             outcome = "denied" if response.refusal else "allowed"
             state.failure = None
         except (RemoteError, reviews.InvalidResponse) as error:
@@ -133,7 +135,7 @@ class WebhookCaller:
         return operations
 
     async def _send_review(
-        self, hook: Hook, state: WebhookState, attributes: Attributes, form: Resource, seconds: float
+        self, hook: Hook, state: WebhookState, attributes: Attributes, resource: Resource, seconds: float
     ) -> tuple[reviews.ReviewResponse, list[Json]]:
         deadline = _now() + seconds
         uid = uuid4_of(self._rng.getrandbits(128))
@@ -147,10 +149,12 @@ class WebhookCaller:
             why = f"context deadline exceeded: {CONCURRENT_CALLS_MAX} earlier calls wait for their answers"
             raise RemoteError(FailureCause.TIMEOUT, why) from None
         try:
-            new_and_old_json = await attributes.encoded_documents(form)
+            new_and_old_json = await attributes.encoded_documents(resource)
             if sum(map(len, new_and_old_json)) > _LARGE_REVIEW_BYTES:
                 await self._pacer.wait()
-            body = reviews.encode_review(version, uid, attributes.admission_request(form), *new_and_old_json)
+            body = reviews.encode_review(
+                version, uid, attributes.admission_request(resource), *new_and_old_json
+            )
             if (seconds := deadline - _now()) <= 0:
                 raise RemoteError(FailureCause.TIMEOUT, "context deadline exceeded")
             # The size limit grows with the request, because some webhooks send the request back.
@@ -166,7 +170,7 @@ class WebhookCaller:
                 if response.refusal is not None or not response.patch:
                     return response, []
                 return response, reviews.parse_patch_operations(
-                    response.patch, max(values_max(form), _PATCH_VALUES)
+                    response.patch, max(values_max(resource), _PATCH_VALUES)
                 )
 
             is_large = len(response_body) > OFFLOAD_THRESHOLD_BYTES
@@ -175,9 +179,9 @@ class WebhookCaller:
             state.call_slots.release()
 
 
-def values_max(form: Resource) -> int:
+def values_max(resource: Resource) -> int:
     """Returns how many fields and list items an object may have after a patch."""
-    return strategy_of(form.stored).values_max
+    return strategy_of(resource.stored).values_max
 
 
 def audit_key(prefix: str, hook: Hook, round_: int) -> str:

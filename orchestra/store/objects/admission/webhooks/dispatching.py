@@ -20,7 +20,7 @@ from orchestra.objects.patches.values import exceeds_size
 from orchestra.objects.syntax.json_values import check_depth_and_size
 from orchestra.store.objects.admission.attributes import Attributes, Json
 from orchestra.store.objects.admission.contract import run_in_thread_if_long
-from orchestra.store.objects.admission.matching import matching_form
+from orchestra.store.objects.admission.matching import matching_resource
 from orchestra.store.objects.admission.reviewing import Reviewer
 from orchestra.store.objects.admission.webhooks.calling import (
     WebhookCaller,
@@ -53,7 +53,8 @@ class WebhookReviewer(Reviewer):
             self._last_index = hooks
             self.calls.keep_only({each.key for each in hooks.all})
         return any(
-            matching_form(each.rules, each.is_equivalent, attributes) for each in hooks.candidates(attributes)
+            matching_resource(each.rules, each.is_equivalent, attributes)
+            for each in hooks.candidates(attributes)
         )
 
     async def mutate(self, attributes: Attributes, rerun_plugins: Callable[[], Awaitable[None]]) -> None:
@@ -72,10 +73,10 @@ class WebhookReviewer(Reviewer):
             for hook in hooks:
                 if round_ and hook not in due:
                     continue
-                form = await _form_if_matching(hook, attributes)
-                if form is None:
+                resource = await _resource_if_matching(hook, attributes)
+                if resource is None:
                     continue
-                if await self._call_mutating(hook, attributes, form, round_):
+                if await self._call_mutating(hook, attributes, resource, round_):
                     has_changed = True
                     due |= reinvocable
                 if cast("admissionregistration.MutatingWebhook", hook.spec).reinvocationPolicy == "IfNeeded":
@@ -87,20 +88,22 @@ class WebhookReviewer(Reviewer):
             if attributes.obj != before:
                 due |= reinvocable
 
-    async def _call_mutating(self, hook: Hook, attributes: Attributes, form: Resource, round_: int) -> bool:
+    async def _call_mutating(
+        self, hook: Hook, attributes: Attributes, resource: Resource, round_: int
+    ) -> bool:
         """Calls a webhook and applies its patch. Returns whether the object has changed."""
         identity: Json = {"configuration": hook.configuration, "webhook": hook.name}
         has_changed = False
         await attributes.check_preconditions()
         try:
             with attributes.author.waiting(), excused_wait():
-                operations = await self.calls.call(hook, attributes, form, round_)
+                operations = await self.calls.call(hook, attributes, resource, round_)
             if operations:
-                has_changed = await self._patch(hook, attributes, form, operations)
+                has_changed = await self._patch(hook, attributes, resource, operations)
                 patch_record = {**identity, "patch": operations, "patchType": "JSONPatch"}
                 # A patch may quote secret data from the object.
                 attributes.annotate(
-                    audit_key("patch", hook, round_), _compact_json(patch_record), quoted=form.stored
+                    audit_key("patch", hook, round_), _compact_json(patch_record), quoted=resource.stored
                 )
         finally:
             attributes.annotate(
@@ -109,10 +112,10 @@ class WebhookReviewer(Reviewer):
         return has_changed
 
     async def _patch(
-        self, hook: Hook, attributes: Attributes, form: Resource, operations: list[Json]
+        self, hook: Hook, attributes: Attributes, resource: Resource, operations: list[Json]
     ) -> bool:
         """Applies a webhook's JSON patch to the request's object. Returns whether the object has changed."""
-        before, _ = await attributes.documents(form)
+        before, _ = await attributes.documents(resource)
         if before is None:
             why = "attempted to modify the object, which is not supported for this operation"
             raise internal_error(f'admission webhook "{hook.name}" {why}')
@@ -124,61 +127,61 @@ class WebhookReviewer(Reviewer):
 
         def patched() -> Any:
             after = json_patch(before, operations, copies_max=_COPIES_BYTES_MAX)
-            check_depth_and_size(after, "the patched object", values_max(form))
+            check_depth_and_size(after, "the patched object", values_max(resource))
             return after
 
         try:
             if (after := await run_in_thread_if_long(is_long, patched)) == before:
                 return False
-            await attributes.replace_object(form, after, is_long=is_long)
+            await attributes.replace_object(resource, after, is_long=is_long)
         except (BadRequest, Invalid) as error:
             raise internal_error(
                 f'the patch of admission webhook "{hook.name}" of the {hook.kind.kind} '
                 f'"{hook.configuration}" does not apply: {error.message[:2048]}'
             ) from None
-        return (await attributes.documents(form))[0] != before
+        return (await attributes.documents(resource))[0] != before
 
     async def validate(self, attributes: Attributes) -> None:
         matching: list[tuple[Hook, Resource]] = []
         for hook in attributes.snapshot.memoized(WebhookIndex).candidates(attributes):
             if not hook.is_mutating:
-                form = await _form_if_matching(hook, attributes)
-                if form is not None:
-                    matching.append((hook, form))
+                resource = await _resource_if_matching(hook, attributes)
+                if resource is not None:
+                    matching.append((hook, resource))
         if not matching:
             return
         await attributes.check_preconditions()
         errors: list[ApiError] = []
 
-        async def call(hook: Hook, form: Resource) -> None:
+        async def call(hook: Hook, resource: Resource) -> None:
             try:
-                await self.calls.call(hook, attributes, form)
+                await self.calls.call(hook, attributes, resource)
             except ApiError as error:
                 errors.append(error)
 
         with attributes.author.waiting(), excused_wait():
-            for _, form in matching:
+            for _, resource in matching:
                 # This caches the objects' encoded JSON, so that the concurrent calls do not each encode them.
-                await attributes.encoded_documents(form)
+                await attributes.encoded_documents(resource)
             async with asyncio.TaskGroup() as tasks:
-                for hook, form in matching:
-                    tasks.create_task(call(hook, form))
+                for hook, resource in matching:
+                    tasks.create_task(call(hook, resource))
         if errors:
             raise errors[0]
 
 
-async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | None:
-    """Returns the form in which a webhook gets the request, or None if the webhook does not match."""
-    form = matching_form(hook.rules, hook.is_equivalent, attributes)
-    if form is None or not await hook.selectors.matches(attributes):
+async def _resource_if_matching(hook: Hook, attributes: Attributes) -> Resource | None:
+    """Returns the API version in which a webhook gets the request, or None if the webhook does not match."""
+    resource = matching_resource(hook.rules, hook.is_equivalent, attributes)
+    if resource is None or not await hook.selectors.matches(attributes):
         return None
     if not hook.spec.matchConditions:
-        return form
+        return resource
     await import_in_thread("orchestra.store.objects.admission.expressions")
     from orchestra.store.objects.admission.expressions import conditions_hold
 
     with attributes.author.waiting():
-        outcome = await conditions_hold(hook.spec.matchConditions, attributes, form)
+        outcome = await conditions_hold(hook.spec.matchConditions, attributes, resource)
     # Unlike in Kubernetes, a write that registers a node ignores a webhook's failure whatever its
     # failurePolicy, since the webhook's pod may be on that node. Only such a write has a total time limit
     # for its webhooks, `webhook_budget_seconds`.
@@ -186,7 +189,7 @@ async def _form_if_matching(hook: Hook, attributes: Attributes) -> Resource | No
     # A string is the message of an evaluation error.
     if isinstance(outcome, str) and not hook.fails_open and not is_node_registration:
         raise attributes.forbidden(outcome)
-    return form if outcome is True else None
+    return resource if outcome is True else None
 
 
 def _compact_json(value: Any) -> str:

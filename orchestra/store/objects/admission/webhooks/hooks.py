@@ -68,7 +68,7 @@ class WebhookIndex:
 
     def candidates(self, attributes: Attributes) -> Sequence[Hook]:
         """Returns the webhooks with a rule for the request's operation and resource, in any API group."""
-        return self._candidates(attributes.operation, attributes.form.plural, attributes.subresource)
+        return self._candidates(attributes.operation, attributes.resource.plural, attributes.subresource)
 
     def is_needed_by_webhook_pod(self, attributes: Attributes) -> bool:
         """Returns whether this is a node's write that a webhook's own pod may need to start or become ready.
@@ -77,7 +77,7 @@ class WebhookIndex:
         Fail. Otherwise the webhook could never recover from a restart.
         """
         return (
-            (attributes.form.plural, attributes.subresource) in _POD_STARTUP_WRITES
+            (attributes.resource.plural, attributes.subresource) in _POD_STARTUP_WRITES
             and attributes.namespace in self._service_namespaces
             and NODES_GROUP in attributes.author.groups
         )

@@ -104,9 +104,9 @@ async def test_objects_are_read_and_written_in_any_version(rest, webhook, review
 
 
 async def test_a_list_is_converted_in_batches(rest, webhook):
-    form = rest.objects.kinds.find("example.com", "v1", "widgets")
+    resource = rest.objects.kinds.find("example.com", "v1", "widgets")
     for number in range(510):
-        await rest.objects.create(custom(form, f"n{number}", spec={"n": number}))
+        await rest.objects.create(custom(resource, f"n{number}", spec={"n": number}))
     listed = await good(rest, "GET", path(at="v2"))
     assert sorted(each["spec"]["count"] for each in listed["items"]) == sorted([1, *range(510)])
     assert webhook.calls == [500, 11]

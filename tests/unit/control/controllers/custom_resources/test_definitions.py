@@ -33,7 +33,7 @@ RELEASE = b'{"metadata":{"finalizers":null}}'
 
 
 async def established(world, definition=None):
-    """Returns the form in which the objects are stored."""
+    """Returns the API version in which the objects are stored."""
     name = (await world.objects.create(definition or crd())).metadata.name
     stored = await world.until(CRD, "", name, lambda now: is_condition_true(now, ESTABLISHED))
     await world.objects.defined.catch_up()
@@ -148,23 +148,23 @@ async def test_another_master_serves_a_kind_at_once(world):
 
 
 async def test_a_master_that_lags_creates_nothing_for_a_deleted_definition(world):
-    form, lagging, later = await established(world), other_master(world), other_master(world)
+    resource, lagging, later = await established(world), other_master(world), other_master(world)
     await lagging.defined.catch_up()
     await later.defined.catch_up()
-    held = custom(form, "held")
+    held = custom(resource, "held")
     held.metadata.finalizers.append("example.com/hold")
     await world.objects.create(held)
     deleted, _ = await world.objects.delete(CRD, "", NAME)
     assert (deleted.metadata.finalizers, deleted.metadata.generation) == ([CLEANUP_FINALIZER], 1)
     with pytest.raises(Forbidden, match="create not allowed while custom resource definition is terminating"):
-        await lagging.create(custom(form, "late"))
+        await lagging.create(custom(resource, "late"))
     assert (await conditions(world))["Terminating"][:2] == ("True", "InstanceDeletionInProgress")
     verbs = (await Rest(lagging).ask("GET", "/apis/example.com/v1")).json["resources"][0]["verbs"]
     assert verbs == ["delete", "deletecollection", "get", "list", "watch"]
     await lagging.patch(WIDGET, "default", "held", "merge", RELEASE)
     await world.gone(CRD, "", NAME)
     with pytest.raises(NotFound):
-        await later.create(custom(form, "later"))
+        await later.create(custom(resource, "later"))
     await established(world)
     assert (await world.objects.list(WIDGET)).items == []
 
@@ -194,9 +194,9 @@ async def test_the_dependents_of_a_deleted_definitions_objects_go_too(world):
 
 @pytest.mark.parametrize("policy", ["Background", "Foreground", "Orphan"])
 async def test_custom_objects_own_each_other(world, policy):
-    form = await established(world, crd(version(), version("v0", served=False)))
-    owner = await world.objects.create(custom(form, "owner"))
-    part = owned(custom(form, "part"), owner)
+    resource = await established(world, crd(version(), version("v0", served=False)))
+    owner = await world.objects.create(custom(resource, "owner"))
+    part = owned(custom(resource, "part"), owner)
     part.metadata.ownerReferences[0].apiVersion = "example.com/v0"
     await world.objects.create(part)
     await world.objects.delete(WIDGET, "default", "owner", meta.DeleteOptions(propagationPolicy=policy))
@@ -223,8 +223,8 @@ async def test_a_namespace_takes_along_the_objects_of_a_kind_that_the_leader_has
 
 async def test_a_budget_counts_the_replicas_of_a_custom_controller(world):
     scale = {"specReplicasPath": ".spec.n", "statusReplicasPath": ".status.n"}
-    form = await established(world, crd(version(subresources={"scale": scale})))
-    owner = await world.objects.create(custom(form, "web", spec={"n": 3}))
+    resource = await established(world, crd(version(subresources={"scale": scale})))
+    owner = await world.objects.create(custom(resource, "web", spec={"n": 3}))
     for name in "abc":
         made = owned(message(pod(name, labels={"app": "web"})), owner)
         made.metadata.ownerReferences[0].controller = True
@@ -258,14 +258,14 @@ async def test_a_dead_webhook_does_not_hold_up_the_deletion_of_a_definition(worl
 
 
 async def test_a_master_that_lags_writes_by_the_newest_schema(world):
-    form, lagging = await established(world), other_master(world)
+    resource, lagging = await established(world), other_master(world)
     await lagging.defined.catch_up()
     schema = {"type": "object", "properties": {"size": {"type": "integer", "maximum": 1}}}
     await world.objects.patch(
         CRD, "", NAME, "merge", json.dumps({"spec": {"versions": [version(schema=schema)]}}).encode()
     )
     with pytest.raises(Invalid, match="less than or equal to 1"):
-        await lagging.create(custom(form, "a", size=2))
+        await lagging.create(custom(resource, "a", size=2))
 
 
 async def test_the_caches_hold_no_schema_and_no_content(world):

@@ -8,7 +8,7 @@ import pytest
 from orchestra.base.errors import Forbidden, InternalError, Invalid
 from orchestra.objects.cel import AccessDecision
 from orchestra.objects.codec import from_manifest
-from orchestra.objects.expressions.type_checking import forms_to_check, type_check
+from orchestra.objects.expressions.type_checking import resources_to_check, type_check
 from orchestra.objects.kinds import CONFIG_MAP, VALIDATING_ADMISSION_POLICY_BINDING
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore, WriteOptions
@@ -231,7 +231,7 @@ async def test_types_are_checked_against_built_in_and_custom_kinds(objects):
 
     def warnings(resource, group, *texts):
         spec = policy(*texts, match={"resourceRules": [rule(resource, group)]}).spec
-        found = type_check(spec, *forms_to_check(spec, objects.kinds)).expressionWarnings
+        found = type_check(spec, *resources_to_check(spec, objects.kinds)).expressionWarnings
         return [(each.fieldRef, each.warning.partition("\n")[0]) for each in found]
 
     valid = "object.spec.template.spec.containers.all(c, c.resources.limits.cpu != '' && c.ports[0].containerPort > 1)"
