@@ -78,10 +78,10 @@ class Insight:
             log.debug("cannot copy the history now", why=error)
         await asyncio.sleep(_RETRY_SECONDS)
 
-    async def report_marks(self, marks: pb.HistoryPart) -> None:
-        """Sends marks to the leader, as this master and not as a user. Raises: ApiError."""
+    async def report_timeline_entries(self, entries: pb.HistoryPart) -> None:
+        """Sends timeline entries to the leader, as this master and not as a user. Raises: ApiError."""
         CALLER.set(MasterCaller())
-        await self.AddMarks(marks)
+        await self.AddMarks(entries)
 
     async def Overview(
         self, request: pb.OverviewRequest, context: Context | None = None
@@ -109,7 +109,7 @@ class Insight:
         return await self._leader.why_url(request.url)
 
     async def History(self, request: pb.HistoryRequest, context: Context | None = None) -> pb.HistoryResponse:
-        """Returns samples and marks. Raises: ApiError."""
+        """Returns samples and timeline entries. Raises: ApiError."""
         if self._leader is None:
             return pb.HistoryResponse.FromString(await self._forward("History", request, context))
         return await self._leader.query_history(request, self._now())
@@ -154,13 +154,13 @@ class Insight:
                 yield part
 
     async def AddMarks(self, request: pb.HistoryPart, context: Context | None = None) -> pb.AddMarksResponse:
-        """Adds another master's marks to the history. Raises: ApiError."""
+        """Adds another master's timeline entries to the history. Raises: ApiError."""
         _require_master()
         if self._leader is None:
             await self._forward("AddMarks", request, context)
         else:
-            for mark in request.marks:
-                self._leader.marker.add(mark)
+            for entry in request.marks:
+                self._leader.timeline_recorder.add(entry)
         return pb.AddMarksResponse()
 
     def _stream(self, method: str, request: Message, context: Context | None) -> AsyncGenerator[bytes, None]:

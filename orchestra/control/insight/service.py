@@ -9,8 +9,8 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest
 from orchestra.control.insight.claim_usage import claim_usage
-from orchestra.control.insight.history.marker import MarkRecorder
 from orchestra.control.insight.history.queries import query_history
+from orchestra.control.insight.history.recorder import TimelineRecorder
 from orchestra.control.insight.history.sampler import UsageSampler
 from orchestra.control.insight.history.storage import ClusterHistory
 from orchestra.control.insight.overview import overview
@@ -69,7 +69,7 @@ class InsightLeader:
         self._history = history
         self._usage = usage
         self.publisher = OverviewPublisher(sources, masters, objects)
-        self.marker = MarkRecorder(history, objects, self._hub.informers, masters.own_name)
+        self.timeline_recorder = TimelineRecorder(history, objects, self._hub.informers, masters.own_name)
         # Maps (caller, pod's uid, scheduler's message) to (expiry in the event loop's time, advice).
         self._advice: OrderedDict[tuple[User, str, str], tuple[float, pb.Step | None]] = OrderedDict()
 
@@ -77,7 +77,7 @@ class InsightLeader:
         """Runs until it is cancelled. It samples usage at this interval, or never if the interval is 0."""
         async with Supervisor("insight", rng=self._objects.rng) as supervisor:
             supervisor.start("overview", self.publisher.run)
-            supervisor.start("marks", self.marker.run)
+            supervisor.start("marks", self.timeline_recorder.run)
             supervisor.start("notifications", self._notify)
             if interval_seconds:
                 sampler = UsageSampler(self._history, self._hub, self._objects.clock, interval_seconds)
@@ -127,7 +127,7 @@ class InsightLeader:
         return overview(self.publisher, request)
 
     async def query_history(self, request: pb.HistoryRequest, now_seconds: float) -> pb.HistoryResponse:
-        """Returns the samples and marks that the current caller may see.
+        """Returns the samples and timeline entries that the current caller may see.
 
         `now_seconds` is the current Unix time. Raises: ApiError.
         """

@@ -19,7 +19,7 @@ def start_access_actors(parts: MasterParts) -> None:
     start("renewals", partial(follow_clock_jumps, parts.objects.clock, gate.keys.wake_waiters))
     start("keys", gate.credential_cache.maintain_trust)
     start("audit", gate.audit.run)
-    start("changes", partial(parts.changes.run, parts.server.insight.report_marks))
+    start("changes", partial(parts.changes.run, parts.server.insight.report_timeline_entries))
     start("image-copies", parts.registry.replicate)
     start("image-collector", parts.registry.clean_up)
 

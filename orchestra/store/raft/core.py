@@ -27,7 +27,7 @@ from orchestra.store.raft.model import (
     ReadResponse,
     Ready,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
     SnapshotResponse,
     TimeoutNow,
     VoteRequest,
@@ -57,7 +57,7 @@ class RaftCore:
 
         Raises: ValueError if the log has a gap, or an entry of a term after that of the hard state.
         """
-        log = RaftLog(restored.hard_state, restored.mark, restored.entries, restored.applied)
+        log = RaftLog(restored.hard_state, restored.snapshot_metadata, restored.entries, restored.applied)
         hard_state = restored.hard_state
         self._state = RaftState(
             settings, rng, log, term=hard_state.term, vote=hard_state.vote, saved_hard_state=hard_state
@@ -288,14 +288,14 @@ class RaftCore:
         if state.is_leader and node in state.followers:
             reads.send_heartbeat(state, node)
 
-    def offer_snapshot(self, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
+    def offer_snapshot(self, node: int, metadata: SnapshotMetadata, chunks: Iterator[bytes]) -> None:
         """Provides the snapshot for a follower in `Ready.snapshots_wanted`.
 
         Later calls of `ready` read `chunks` as fast as the follower accepts them. If the iterator raises an
         OSError or OrchestraError, the sending is aborted, and the follower appears in
         `Ready.snapshots_wanted` again later.
         """
-        snapshots.offer(self._state, node, mark, chunks)
+        snapshots.offer(self._state, node, metadata, chunks)
 
     def snapshot_failed(self, node: int) -> None:
         """Reports that no snapshot is available for `node`. It is requested again after a delay."""

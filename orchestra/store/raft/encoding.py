@@ -20,7 +20,7 @@ from orchestra.store.raft.model import (
     ReadRequest,
     ReadResponse,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
     SnapshotResponse,
     TimeoutNow,
     VoteRequest,
@@ -91,22 +91,22 @@ def decode_configuration(data: bytes) -> Configuration:
     return configuration_from_wire(pb.Configuration.FromString(data))
 
 
-def mark_to_wire(mark: SnapshotMark) -> pb.SnapshotMark:
+def snapshot_metadata_to_wire(metadata: SnapshotMetadata) -> pb.SnapshotMark:
     return pb.SnapshotMark(
-        index=mark.index, term=mark.term, configuration=configuration_to_wire(mark.configuration)
+        index=metadata.index, term=metadata.term, configuration=configuration_to_wire(metadata.configuration)
     )
 
 
-def mark_from_wire(wire: pb.SnapshotMark) -> SnapshotMark:
-    return SnapshotMark(wire.index, wire.term, configuration_from_wire(wire.configuration))
+def snapshot_metadata_from_wire(wire: pb.SnapshotMark) -> SnapshotMetadata:
+    return SnapshotMetadata(wire.index, wire.term, configuration_from_wire(wire.configuration))
 
 
-def encode_mark(mark: SnapshotMark) -> bytes:
-    return mark_to_wire(mark).SerializeToString()
+def encode_snapshot_metadata(metadata: SnapshotMetadata) -> bytes:
+    return snapshot_metadata_to_wire(metadata).SerializeToString()
 
 
-def decode_mark(data: bytes) -> SnapshotMark:
-    return mark_from_wire(pb.SnapshotMark.FromString(data))
+def decode_snapshot_metadata(data: bytes) -> SnapshotMetadata:
+    return snapshot_metadata_from_wire(pb.SnapshotMark.FromString(data))
 
 
 def message_to_wire(message: Message) -> pb.PeerMessage:
@@ -170,7 +170,7 @@ def _vote_or_snapshot_to_wire(
             return pb.PeerMessage(
                 snapshot_chunk=pb.SnapshotChunk(
                     term=message.term,
-                    mark=mark_to_wire(message.mark),
+                    mark=snapshot_metadata_to_wire(message.metadata),
                     sequence=message.sequence,
                     data=message.data,
                     last=message.last,
@@ -212,8 +212,8 @@ def _append_response(wire: pb.AppendResponse, frm: int, to: int) -> Message:
 
 
 def _snapshot_chunk(wire: pb.SnapshotChunk, frm: int, to: int) -> Message:
-    mark = mark_from_wire(wire.mark)
-    return SnapshotChunk(frm, to, wire.term, mark, wire.sequence, wire.data, wire.last, wire.stream)
+    metadata = snapshot_metadata_from_wire(wire.mark)
+    return SnapshotChunk(frm, to, wire.term, metadata, wire.sequence, wire.data, wire.last, wire.stream)
 
 
 def _snapshot_response(wire: pb.SnapshotResponse, frm: int, to: int) -> Message:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from orchestra.store.raft.encoding import decode_configuration
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 
 # Size limits count each entry as the length of its data plus this many bytes.
 ENTRY_OVERHEAD_BYTES = 24
@@ -63,23 +63,23 @@ class RaftLog:
     )
 
     def __init__(
-        self, hard_state: HardState, mark: SnapshotMark, entries: Sequence[Entry], applied: int
+        self, hard_state: HardState, metadata: SnapshotMetadata, entries: Sequence[Entry], applied: int
     ) -> None:
-        """Restores the log from a snapshot's `mark` and the `entries` that follow it on disk.
+        """Restores the log from a snapshot's `metadata` and the `entries` that follow it on disk.
 
         Raises: ValueError if the entries have a gap, or `applied` is outside of them.
         """
         # The index and term of the entry before `_entries[0]`.
-        self._compacted_index = mark.index
-        self._compacted_term = mark.term
+        self._compacted_index = metadata.index
+        self._compacted_term = metadata.term
         self._entries: list[Entry] = []
         # Pairs of a log index and the configuration that takes effect there, in ascending order. The list is
         # never empty: its first element is the configuration in effect at `_compacted_index`.
-        self._configurations: list[tuple[int, Configuration]] = [(mark.index, mark.configuration)]
+        self._configurations: list[tuple[int, Configuration]] = [(metadata.index, metadata.configuration)]
         # The index of the last entry that is on this member's disk.
-        self.durable = mark.index
+        self.durable = metadata.index
         # The index of the last entry that is known to be committed.
-        self.commit = mark.index
+        self.commit = metadata.index
         # The index of the last entry that the driver has applied to its state machine.
         self.applied = applied
         # What `durable` becomes when the write in progress completes, or 0 without a write. It is lowered
@@ -87,19 +87,19 @@ class RaftLog:
         self._persisting_index = 0
         # The next two are None except between `begin_install` and `finish_install` or `undo_install`.
         # The index, term and configuration at `applied`, saved because `begin_install` drops all entries.
-        self._applied_before_install: SnapshotMark | None = None
+        self._applied_before_install: SnapshotMetadata | None = None
         # The previous log, which is restored if the snapshot cannot be installed.
         self._replaced_log: _ReplacedLog | None = None
-        if not mark.index <= applied <= mark.index + len(entries):
-            raise ValueError(f"applied {applied} is not within the log that begins after {mark.index}")
+        if not metadata.index <= applied <= metadata.index + len(entries):
+            raise ValueError(f"applied {applied} is not within the log that begins after {metadata.index}")
         for offset, entry in enumerate(entries, 1):
-            if entry.index != mark.index + offset:
-                raise ValueError(f"the log has entry {entry.index} where {mark.index + offset} belongs")
+            if entry.index != metadata.index + offset:
+                raise ValueError(f"the log has entry {entry.index} where {metadata.index + offset} belongs")
         self.extend(entries)
         self.durable = self.last_index
         # The saved commit index may be beyond the end of the log, if a crash came before those entries were
         # on disk.
-        self.commit = max(mark.index, applied, min(hard_state.commit, self.last_index))
+        self.commit = max(metadata.index, applied, min(hard_state.commit, self.last_index))
 
     @property
     def first_index(self) -> int:
@@ -254,11 +254,13 @@ class RaftLog:
 
     # Snapshots.
 
-    def begin_install(self, mark: SnapshotMark) -> None:
+    def begin_install(self, metadata: SnapshotMetadata) -> None:
         """Replaces the log with a snapshot (paper §7). Call `finish_install` or `undo_install` next."""
         term = self.term_at(self.applied)
         assert term is not None
-        self._applied_before_install = SnapshotMark(self.applied, term, self.configuration_at(self.applied))
+        self._applied_before_install = SnapshotMetadata(
+            self.applied, term, self.configuration_at(self.applied)
+        )
         self._replaced_log = _ReplacedLog(
             compacted_index=self._compacted_index,
             compacted_term=self._compacted_term,
@@ -267,11 +269,11 @@ class RaftLog:
             durable=self.durable,
             commit=self.commit,
         )
-        self._compacted_index = mark.index
-        self._compacted_term = mark.term
+        self._compacted_index = metadata.index
+        self._compacted_term = metadata.term
         self._entries = []
-        self._configurations = [(mark.index, mark.configuration)]
-        self.durable = self.commit = mark.index
+        self._configurations = [(metadata.index, metadata.configuration)]
+        self.durable = self.commit = metadata.index
         self._persisting_index = 0
 
     def finish_install(self) -> None:

@@ -78,7 +78,7 @@ class Configuration:
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotMark:
+class SnapshotMetadata:
     """A snapshot's metadata: the last log entry that it includes, and the configuration at that entry."""
 
     index: int
@@ -192,7 +192,7 @@ class SnapshotChunk:
     frm: int
     to: int
     term: int
-    mark: SnapshotMark
+    metadata: SnapshotMetadata
     # The position of this chunk in the snapshot, from 0.
     sequence: int
     data: bytes
@@ -209,7 +209,7 @@ class SnapshotResponse:
     frm: int
     to: int
     term: int
-    # The `mark.index` of the chunk that this answers.
+    # The `metadata.index` of the chunk that this answers.
     index: int
     # How many chunks of the snapshot the follower has on disk.
     received: int
@@ -304,7 +304,7 @@ class Ready:
     # snapshot.
     chunks: Sequence[SnapshotChunk] = ()
     # Set if `chunks` completes the snapshot. Replace the state machine and the stored log with it.
-    install: SnapshotMark | None = None
+    install: SnapshotMetadata | None = None
     # Messages to send once all of the above is durable.
     send_after_sync: Sequence[Message] = ()
     # Committed entries to apply, in order.

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import NamedTuple
 
-from orchestra.store.raft.model import SnapshotMark
+from orchestra.store.raft.model import SnapshotMetadata
 
 
 class ProgressState(Enum):
@@ -42,7 +42,7 @@ class OutgoingSnapshot:
         "acknowledged",
         "all_sent",
         "chunks",
-        "mark",
+        "metadata",
         "next_data",
         "next_sequence",
         "resends",
@@ -51,8 +51,8 @@ class OutgoingSnapshot:
         "window",
     )
 
-    def __init__(self, mark: SnapshotMark, chunks: Iterator[bytes], stream: int) -> None:
-        self.mark = mark
+    def __init__(self, metadata: SnapshotMetadata, chunks: Iterator[bytes], stream: int) -> None:
+        self.metadata = metadata
         # Yields the data of the chunks that have not been read yet.
         self.chunks = chunks
         # Identifies this attempt in the messages, so that responses to earlier attempts are ignored.

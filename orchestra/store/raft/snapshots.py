@@ -16,7 +16,7 @@ from orchestra.store.raft.model import (
     Message,
     Ready,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
     SnapshotResponse,
 )
 from orchestra.store.raft.progress import OutgoingSnapshot, Progress, ProgressState, SentChunk
@@ -39,11 +39,11 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
     if state.pending_snapshot is not None or state.stalled:
         return
     log = state.log
-    mark = message.mark
-    if log.term_at(mark.index) == mark.term:
+    metadata = message.metadata
+    if log.term_at(metadata.index) == metadata.term:
         # The log has all entries of the snapshot, and they are committed. Later entries stay (paper §7).
-        log.commit_to(mark.index)
-    if mark.index <= log.commit:
+        log.commit_to(metadata.index)
+    if metadata.index <= log.commit:
         state.incoming_snapshot = None
         _respond(state, message, received=message.sequence, done=True)
         return
@@ -61,8 +61,8 @@ def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
         incoming.received += 1
         state.chunks.append(message)
         if message.last:
-            log.begin_install(mark)
-            state.pending_snapshot = mark
+            log.begin_install(metadata)
+            state.pending_snapshot = metadata
             state.incoming_snapshot = None
     _respond(state, message, received=incoming.received, done=state.pending_snapshot is not None)
 
@@ -90,7 +90,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
         if hard_state is not None:
             hard_state = replace(hard_state, commit=min(state.log.commit, state.log.durable))
     answers = [message for message in ready.send_after_sync if not isinstance(message, tuple(dropped_types))]
-    index = newest.mark.index
+    index = newest.metadata.index
     stream = newest.stream
     answers.append(
         SnapshotResponse(state.node, newest.frm, state.term, index, received=0, stream=stream, refused=True)
@@ -106,7 +106,7 @@ def abandon_incoming(state: RaftState, ready: Ready) -> Ready:
 
 
 def _respond(state: RaftState, message: SnapshotChunk, *, received: int, done: bool) -> None:
-    index = message.mark.index
+    index = message.metadata.index
     state.outbox.append(
         SnapshotResponse(state.node, message.frm, state.term, index, received, done, message.stream)
     )
@@ -115,13 +115,13 @@ def _respond(state: RaftState, message: SnapshotChunk, *, received: int, done: b
 # The leader.
 
 
-def offer(state: RaftState, node: int, mark: SnapshotMark, chunks: Iterator[bytes]) -> None:
+def offer(state: RaftState, node: int, metadata: SnapshotMetadata, chunks: Iterator[bytes]) -> None:
     """Begins to send a snapshot to a follower that still needs one."""
     progress = state.followers.get(node)
     if progress is None or progress.state is not ProgressState.SNAPSHOT:
         return
     state.snapshot_stream_count += 1
-    progress.outgoing_snapshot = OutgoingSnapshot(mark, chunks, state.snapshot_stream_count)
+    progress.outgoing_snapshot = OutgoingSnapshot(metadata, chunks, state.snapshot_stream_count)
 
 
 def postpone(state: RaftState, node: int) -> None:
@@ -207,7 +207,7 @@ def _fill_window(state: RaftState, node: int, outgoing: OutgoingSnapshot) -> Non
 def _send_chunk(state: RaftState, node: int, outgoing: OutgoingSnapshot, chunk: SentChunk) -> None:
     sequence, data, last = chunk
     state.outbox.append(
-        SnapshotChunk(state.node, node, state.term, outgoing.mark, sequence, data, last, outgoing.stream)
+        SnapshotChunk(state.node, node, state.term, outgoing.metadata, sequence, data, last, outgoing.stream)
     )
 
 

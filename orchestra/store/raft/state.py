@@ -21,7 +21,7 @@ from orchestra.store.raft.model import (
     RaftSettings,
     ReadState,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
 )
 from orchestra.store.raft.progress import Progress
 
@@ -41,10 +41,10 @@ class RestoredState:
     hard_state: HardState
     # The newest snapshot. A member of a new cluster begins with index 0, term 0 and the cluster's first
     # configuration. A member that joins a cluster may begin with a configuration that has no members.
-    mark: SnapshotMark
+    snapshot_metadata: SnapshotMetadata
     # The log entries after that snapshot.
     entries: Sequence[Entry]
-    # The index of the last entry that the driver has applied. It is at least `mark.index`.
+    # The index of the last entry that the driver has applied. It is at least `snapshot_metadata.index`.
     applied: int
 
 
@@ -212,7 +212,7 @@ class RaftState:
     chunks: list[SnapshotChunk] = field(default_factory=list)
     # The completely received snapshot, until the driver has installed it. `log` already starts from this
     # snapshot. Meanwhile this member accepts no entries, applies none, and starts no election.
-    pending_snapshot: SnapshotMark | None = None
+    pending_snapshot: SnapshotMetadata | None = None
 
     @property
     def node(self) -> int:

@@ -27,7 +27,7 @@ from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import Disk, SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.membership import CAUGHT_UP_ENTRIES
-from orchestra.store.raft.model import Configuration, Entry, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, SnapshotMetadata
 from orchestra.store.replication.health import (
     GroupContact,
     MemberCondition,
@@ -128,7 +128,7 @@ class Member:
         self._applier = EntryApplier(
             own_id,
             directory.machine,
-            directory.mark,
+            directory.snapshot_metadata,
             self.store,
             self._requests.proposals,
             lambda: self._role_tracker.lessor(),  # noqa: PLW0108 - the role tracker is set below
@@ -211,7 +211,7 @@ class Member:
             path=path,
             revision=member.machine.revision,
             keys=len(member.machine),
-            snapshot=directory.mark.index,
+            snapshot=directory.snapshot_metadata.index,
             log=len(directory.entries),
         )
         # The core has copied the list of entries. `directory.entries` would keep them in memory forever.
@@ -441,8 +441,8 @@ class Member:
         from orchestra.store.replication.backups.backup import backup_parts
 
         await self._requests.read_barrier()
-        mark, machine = self._driver.applied_state()
-        for part in backup_parts(self._files.directory.identity, mark, snapshot(machine)):
+        metadata, machine = self._driver.applied_state()
+        for part in backup_parts(self._files.directory.identity, metadata, snapshot(machine)):
             yield part
             await asyncio.sleep(0)
 
@@ -492,9 +492,9 @@ class Member:
             self._time(), has_leader=has_leader, behind_since=self._requests.reads.behind_since
         )
 
-    def on_snapshot_installed(self, mark: SnapshotMark) -> None:
+    def on_snapshot_installed(self, metadata: SnapshotMetadata) -> None:
         """Reacts when a snapshot from the leader has replaced the machine."""
-        self.snapshots.on_snapshot_installed(mark.index)
+        self.snapshots.on_snapshot_installed(metadata.index)
         self.election.update()
 
     def on_leader_request(self, ask: LeaderRequest) -> None:

@@ -62,7 +62,7 @@ from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.objects.verbs.patching import parse_patch, patched
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
-from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.backups.backup import backup_parts, check_backup
 from orchestra.store.replication.network import encoding
 from orchestra.store.replication.storage.bootstrap import single_member
@@ -94,8 +94,8 @@ PUBLIC_KEY = public_key_of(KEY)
 CLAIMS = Claims("k", "default", "robot", "uid", ("api",), 1, 2, "pod", "uid", "node", id="1")
 TOKEN = sign(CLAIMS, KEY)
 MEMBER = single_member("m1", ("a:1",), bytes)
-MARK = SnapshotMark(0, 0, MEMBER.configuration)
-IDENTITY = identity_of(MEMBER, MARK)
+SNAPSHOT_METADATA = SnapshotMetadata(0, 0, MEMBER.configuration)
+IDENTITY = identity_of(MEMBER, SNAPSHOT_METADATA)
 ENTRIES = [Entry(1, index, EntryKind(0), b"entry %d" % index) for index in (1, 2, 3)]
 RESERVED = (b"/orchestra/trust", b"/registry/secrets/a/b")
 
@@ -260,7 +260,7 @@ def _folder():
 def _wal():
     with _folder() as folder:
         journal = Journal(SystemDisk(), Path(folder), IDENTITY, segment_bytes=2048)
-        journal.create(MARK)
+        journal.create(SNAPSHOT_METADATA)
         for entry in ENTRIES:
             journal.append(HardState(1, 1, 0), [entry])
         journal.close()
@@ -290,13 +290,13 @@ def wal_files(data):
     with _folder() as folder, suppress(StorageError):
         Path(folder, WAL_NAME).write_bytes(data)
         journal = Journal(SystemDisk(), Path(folder), IDENTITY, segment_bytes=2048)
-        entries = journal.open(MARK)
+        entries = journal.open(SNAPSHOT_METADATA)
         journal.close()
         assert entries == ENTRIES[: len(entries)]
 
 
 def _backup(chunks):
-    return b"".join(backup_parts(IDENTITY, SnapshotMark(1, 1, MEMBER.configuration), chunks))
+    return b"".join(backup_parts(IDENTITY, SnapshotMetadata(1, 1, MEMBER.configuration), chunks))
 
 
 def snapshot_files(data):

@@ -3,7 +3,7 @@
 Each master keeps it in memory (`storage.py`). The history has two parts:
 
 - Samples of resource usage (`series.py`). On the leader, `sampler.py` collects them from the nodes.
-- Timestamped records of what has happened, called "marks" (`timeline.py`). On the leader, `marker.py` records
+- A timeline of what has happened (`timeline.py`). On the leader, `recorder.py` records
   Events, rollouts, nodes that stop being Ready or become Ready again, and changes of the leader. `changes.py`
   records which user has written which object.
 

@@ -1,7 +1,7 @@
 """Records which user has created, changed or deleted which object, for the dashboard's history.
 
 Every master runs this admission plugin. After a write has committed, the plugin queues a record. A background
-task turns the records into marks, and sends them in batches to the leader.
+task turns the records into entries, and sends them in batches to the leader.
 """
 
 import asyncio
@@ -40,7 +40,7 @@ _COMPARED_BURST: Final = 32
 _COMPARED_PER_SECOND: Final = 4
 # The fields of larger objects are not compared.
 _COMPARED_BYTES_MAX: Final = 64 << 10
-# While the leader is unreachable, only this many of the newest marks are kept.
+# While the leader is unreachable, only this many of the newest entries are kept.
 _UNSENT_MAX: Final = 1000
 
 
@@ -118,7 +118,7 @@ class ChangeRecorder(Plugin):
         return True
 
     async def run(self, send: Callable[[pb.HistoryPart], Awaitable[object]]) -> None:
-        """Passes batches of marks to `send` until it is cancelled. After an ApiError it sends them again."""
+        """Passes batches of entries to `send` until it is cancelled. After an ApiError it resends them."""
         unsent: deque[pb.Mark] = deque(maxlen=_UNSENT_MAX)
         while True:
             if not unsent:
@@ -128,7 +128,7 @@ class ChangeRecorder(Plugin):
             dropped, self._dropped = self._dropped, 0
             for change in pending:
                 await yield_if_due()
-                unsent.append(await self._mark_of(change))
+                unsent.append(await self._entry_of(change))
             if dropped:
                 last = unsent[-1]
                 last.text = f"Callers made {dropped} more changes at that moment, which are not listed."
@@ -141,8 +141,8 @@ class ChangeRecorder(Plugin):
                 log.debug("cannot send changes to the leader now", why=error)
             await asyncio.sleep(_BATCH_INTERVAL_SECONDS)
 
-    async def _mark_of(self, change: _RecordedChange) -> pb.Mark:
-        mark = pb.Mark(
+    async def _entry_of(self, change: _RecordedChange) -> pb.Mark:
+        entry = pb.Mark(
             id=secrets.token_hex(8),
             time=change.time_ns / NS_PER_SECOND,
             type=pb.Mark.CHANGE,
@@ -163,5 +163,5 @@ class ChangeRecorder(Plugin):
                 lambda: changed_fields(to_json(old), to_json(new), with_values=with_values),
                 queue_name="insight",
             )
-            mark.fields.extend(fields)
-        return mark
+            entry.fields.extend(fields)
+        return entry

@@ -29,7 +29,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 # The number changes with any incompatible change of the format.
 _MAGIC: Final = b"orchestra history 1\n"
 _FRAME_HEADER: Final = Struct("<II")
-# A longer frame is damaged. All marks together, which share a frame, take less than half of this.
+# A longer frame is damaged. All timeline entries together, which share a frame, take less than half of this.
 _FRAME_BYTES_MAX: Final = 16 << 20
 _SERIES_PER_FRAME: Final = 50
 # The series take at most this fraction of the disk's free space, because the store needs the same disk.
@@ -58,8 +58,8 @@ def write_history(
     Raises: OSError. An earlier file is then unchanged.
     """
     header = pb.HistoryFileHeader(cluster_id=store.cluster_id, revision=store.revision, saved=now)
-    marks = map(pb.Mark.FromString, history.timeline.after(0))
-    first_part = pb.HistoryPart(begins=history.begins, gaps=history.gaps, marks=marks)
+    entries = map(pb.Mark.FromString, history.timeline.after(0))
+    first_part = pb.HistoryPart(begins=history.begins, gaps=history.gaps, marks=entries)
     all_series = history.series.by_importance()
     left_out = len(all_series)
     bytes_max = shutil.disk_usage(path.parent).free * _FREE_SPACE_FRACTION
@@ -152,8 +152,8 @@ def _restore_part(history: ClusterHistory, part: pb.HistoryPart, now: float) -> 
     oldest = now - KEPT_SECONDS
     history.begins = min(history.begins, part.begins or history.begins)
     history.add_gaps(gap for gap in part.gaps if oldest <= gap.until <= now)
-    for mark in part.marks:
-        if oldest <= mark.time <= now:
-            history.timeline.add(mark)
+    for entry in part.marks:
+        if oldest <= entry.time <= now:
+            history.timeline.add(entry)
     for each in part.series:
         history.series.restore((each.kind, each.namespace, each.name), each.samples, each.downsampled, now)

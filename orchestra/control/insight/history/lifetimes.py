@@ -1,9 +1,9 @@
 """Hides from history queries the records of deleted namespaces, and the field values of deleted objects.
 
-The history identifies objects by name, and a name can pass to another tenant. So each mark and each series is
-compared with the creation of the namespace or the object that has the name now. Purging the history at each
-deletion would not do: every master keeps a copy, and could miss the deletion. A mark may also be recorded
-only after the deletion.
+The history identifies objects by name, and a name can pass to another tenant. So each entry and each series
+is compared with the creation of the namespace or the object that has the name now. Purging the history at
+each deletion would not do: every master keeps a copy, and could miss the deletion. An entry may also be
+recorded only after the deletion.
 """
 
 from typing import NamedTuple
@@ -40,21 +40,21 @@ class Lifetimes:
             self._namespaces[namespace] = creation
         return self._namespaces[namespace]
 
-    async def is_current(self, mark: pb.Mark) -> bool:
-        """Whether a mark is from its subject's current namespace, not from a deleted one of the same name.
+    async def is_current(self, entry: pb.Mark) -> bool:
+        """Whether an entry is from its subject's current namespace, not from a deleted one of the same name.
 
-        It is always true for a mark without a namespace.
+        It is always true for an entry without a namespace.
         """
-        if not mark.subject.namespace:
+        if not entry.subject.namespace:
             return True
-        creation = await self._creation(mark.subject.namespace)
+        creation = await self._creation(entry.subject.namespace)
         if creation is None:
             return False
-        if mark.revision:
-            return mark.revision >= creation.revision
-        # Marks written by Orchestra 0.5.0 have no revision, so compare times. creationTimestamp is rounded
-        # down to a second, so a mark from that same second could still be from the deleted namespace.
-        return mark.time >= creation.time + 1
+        if entry.revision:
+            return entry.revision >= creation.revision
+        # Entries written by Orchestra 0.5.0 have no revision, so compare times. creationTimestamp is rounded
+        # down to a second, so an entry from that same second could still be from the deleted namespace.
+        return entry.time >= creation.time + 1
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
         """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
@@ -68,16 +68,16 @@ class Lifetimes:
             since = max(since, series.first_after(creation.time))
         return series.between(since, until)
 
-    async def drop_deleted_values(self, mark: pb.Mark) -> None:
-        """Cuts a mark's `fields` from `path: old → new` to `path`, if its object has been deleted since."""
-        subject = mark.subject
-        if not mark.fields:
+    async def drop_deleted_values(self, entry: pb.Mark) -> None:
+        """Cuts an entry's `fields` from `path: old → new` to `path`, if its object has been deleted since."""
+        subject = entry.subject
+        if not entry.fields:
             return
         # This is None if the cluster does not have the subject's kind, for example after its CRD was deleted.
         kind = self._objects.kinds.in_group(subject.group, subject.kind)
         if kind is not None:
             key = kind.key(subject.namespace, subject.name).encode()
             kv = await self._objects.guarded_store.get(key, serializable=True)
-            if kv is not None and (not mark.revision or kv.create_revision <= mark.revision):
+            if kv is not None and (not entry.revision or kv.create_revision <= entry.revision):
                 return
-        mark.fields[:] = [line.partition(": ")[0] for line in mark.fields]
+        entry.fields[:] = [line.partition(": ")[0] for line in entry.fields]

@@ -20,7 +20,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
 
-MARKS_MAX: Final = 500
+TIMELINE_ENTRIES_MAX: Final = 500
 # The number of workloads in the list of those with the highest cpu usage.
 _BUSIEST: Final = 10
 _WORKLOADS: Final = {kind.kind: kind for kind in WORKLOADS}
@@ -54,46 +54,48 @@ async def query_history(
     found = []
     for encoded in history.timeline.between(since, until):
         await yield_if_due(for_response=True)
-        mark = pb.Mark.FromString(encoded)
-        about = ObjectName.from_ref(mark.subject)
-        is_relevant = name in (about, ObjectName.from_ref(mark.application)) or (
+        entry = pb.Mark.FromString(encoded)
+        about = ObjectName.from_ref(entry.subject)
+        is_relevant = name in (about, ObjectName.from_ref(entry.application)) or (
             is_aggregate and namespace in ("", about.namespace)
         )
         # A failover may explain the history of any subject, so it is included even if it is about something
         # else. The exception is that one node's history does not show the loss or return of another node.
         is_leader_change = not about.name
-        is_relevant_failover = mark.type == pb.Mark.FAILOVER and (
+        is_relevant_failover = entry.type == pb.Mark.FAILOVER and (
             name.kind != kinds.NODE.kind or is_leader_change
         )
         is_allowed = (is_relevant or is_relevant_failover) and await _may_see(
-            mark, objects.kinds, permissions, namespace
+            entry, objects.kinds, permissions, namespace
         )
-        if is_allowed and await lifetimes.is_current(mark):
-            found.append(mark)
-    # If there are too many marks, Events are dropped first.
-    kept = sorted(found, key=lambda mark: mark.type == pb.Mark.EVENT)[:MARKS_MAX]
-    for mark in kept:
+        if is_allowed and await lifetimes.is_current(entry):
+            found.append(entry)
+    # If there are too many entries, Events are dropped first.
+    kept = sorted(found, key=lambda entry: entry.type == pb.Mark.EVENT)[:TIMELINE_ENTRIES_MAX]
+    for entry in kept:
         await yield_if_due(for_response=True)
-        await lifetimes.drop_deleted_values(mark)
-    response.marks.extend(sorted(kept, key=lambda mark: -mark.time))
+        await lifetimes.drop_deleted_values(entry)
+    response.marks.extend(sorted(kept, key=lambda entry: -entry.time))
     response.more_marks = len(found) - len(kept)
     return response
 
 
-async def _may_see(mark: pb.Mark, registry: Registry, permissions: CallerPermissions, namespace: str) -> bool:
-    """Whether the caller may list the kind of a mark's subject, or Events if the mark is an Event."""
-    if not mark.HasField("subject"):
-        # The mark is about a change of the leader.
+async def _may_see(
+    entry: pb.Mark, registry: Registry, permissions: CallerPermissions, namespace: str
+) -> bool:
+    """Whether the caller may list the kind of an entry's subject, or Events if the entry is an Event."""
+    if not entry.HasField("subject"):
+        # The entry is about a change of the leader.
         return await permissions.has(MEMBERS)
     # A cluster-scoped subject needs a cluster-wide permission, for which the namespace is "".
-    scope = namespace if mark.subject.namespace else ""
-    if mark.type == pb.Mark.EVENT:
+    scope = namespace if entry.subject.namespace else ""
+    if entry.type == pb.Mark.EVENT:
         return await permissions.may_list(kinds.EVENT, scope)
-    kind = registry.in_group(mark.subject.group, mark.subject.kind)
+    kind = registry.in_group(entry.subject.group, entry.subject.kind)
     if kind is None:
         # The CustomResourceDefinition is gone, so the resource's name is unknown. Require the permission to
         # list all resources of its group.
-        return await permissions.has(Attributes("list", mark.subject.group, "*", scope))
+        return await permissions.has(Attributes("list", entry.subject.group, "*", scope))
     # `may_list` itself ignores the namespace for a cluster-scoped kind.
     return await permissions.may_list(kind, namespace)
 

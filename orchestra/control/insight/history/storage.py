@@ -1,7 +1,7 @@
 """One master's copy of the dashboard's history, and its replication from the leader to the other masters.
 
-The leader streams the samples and the marks as HistoryPart messages (`parts`), and each follower adds them to
-its own copy (`add_part`). Times are seconds since the Unix epoch.
+The leader streams the samples and the timeline entries as HistoryPart messages (`parts`), and each follower
+adds them to its own copy (`add_part`). Times are seconds since the Unix epoch.
 """
 
 import asyncio
@@ -14,12 +14,12 @@ from orchestra.control.insight.history.series import SeriesStore
 from orchestra.control.insight.history.timeline import Timeline
 from orchestra.pb import insight_v1_pb2 as pb
 
-# The approximate size of a part with samples, and the most marks in one part.
+# The approximate size of a part with samples, and the most timeline entries in one part.
 _PART_BYTES: Final = 128 << 10
-_PART_MARKS: Final = 100
+_PART_ENTRIES: Final = 100
 # An allowance for the kind, the namespace and the name of each series in a part.
 _SERIES_OVERHEAD_BYTES: Final = 400
-# After a change, the stream waits this long so that further marks are sent in the same part.
+# After a change, the stream waits this long so that further timeline entries are sent in the same part.
 _BATCH_DELAY_SECONDS: Final = 0.1
 # Only this many of the latest gaps are kept.
 _GAPS_MAX: Final = 100
@@ -66,8 +66,8 @@ class ClusterHistory:
                 joined.append(pb.HistoryGap(since=gap.since, until=gap.until))
         self.gaps = joined[-_GAPS_MAX:]
 
-    def mark(self, mark: pb.Mark) -> None:
-        self.timeline.add(mark)
+    def add_entry(self, entry: pb.Mark) -> None:
+        self.timeline.add(entry)
         self._wake()
 
     def end_round(self, now: int) -> None:
@@ -88,8 +88,8 @@ class ClusterHistory:
             self.begins = min(self.begins, part.begins)
             self.resume(part.begins)
             self.add_gaps(part.gaps)
-        for mark in part.marks:
-            self.mark(mark)
+        for entry in part.marks:
+            self.add_entry(entry)
         for each in part.series:
             self.series.add((each.kind, each.namespace, each.name), each.samples)
         if part.series:
@@ -98,7 +98,7 @@ class ClusterHistory:
             self.timeline.expire(self.series.newest)
 
     async def parts(self, since: float) -> AsyncGenerator[pb.HistoryPart, None]:
-        """Yields all marks, the samples from `since` on, and then everything that is added. It never ends."""
+        """Yields the timeline, the samples from `since` on, and then everything that is added, forever."""
         changed = asyncio.Event()
         last_sent_serial = 0
         last_sent_round_end = -1
@@ -107,9 +107,9 @@ class ClusterHistory:
             yield pb.HistoryPart(begins=self.begins, gaps=self.gaps)
             while True:
                 changed.clear()
-                marks = self.timeline.after(last_sent_serial)
+                entries = self.timeline.after(last_sent_serial)
                 last_sent_serial = self.timeline.serial
-                for batch in batches(marks, _PART_MARKS):
+                for batch in batches(entries, _PART_ENTRIES):
                     yield pb.HistoryPart(marks=map(pb.Mark.FromString, batch))
                 if last_sent_round_end != self._last_round_end:
                     last_sent_round_end = self._last_round_end

@@ -1,12 +1,12 @@
-"""Stores the "marks" of the dashboard's history: records of Events, changes, rollouts and failovers.
+"""Stores the timeline of the dashboard's history, with entries for Events, changes, rollouts and failovers.
 
-A change is a client's creation, update or deletion of an object. A rollout mark says that a workload's
+A change is a client's creation, update or deletion of an object. A rollout entry says that a workload's
 rollout has begun or ended. A failover is the loss or return of a node, or the election of another master as
 the leader. Times are seconds since the Unix epoch.
 
-Marks are kept in memory, in several "rings": buffers of a fixed size that drop their oldest marks. Each
-category of marks has its own ring, so that a flood in one category does not push out the others. This module
-does no I/O.
+Entries are kept in memory, in several "rings": buffers of a fixed size that drop their oldest entries. Each
+category of entries has its own ring, so that a flood in one category does not push out the others. This
+module does no I/O.
 """
 
 from collections import OrderedDict, defaultdict
@@ -17,86 +17,86 @@ from orchestra.control.insight.history.series import KEPT_SECONDS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import SERVICE_ACCOUNT_PREFIX
 
-# The capacity of each ring: about 2,000 marks of a typical 500 bytes.
+# The capacity of each ring: about 2,000 entries of a typical 500 bytes.
 RING_BYTES: Final = 1 << 20
-# The memory that a stored mark takes besides its encoding.
+# The memory that a stored entry takes besides its encoding.
 _OVERHEAD_BYTES: Final = 300
 
 
-def _ring_of(mark: pb.Mark) -> tuple[int, bool]:
-    """Returns the key of a mark's ring: its type, and a flag that splits some types in two.
+def _ring_of(entry: pb.Mark) -> tuple[int, bool]:
+    """Returns the key of an entry's ring: its type, and a flag that splits some types in two.
 
     Warnings are kept apart from other Events, changes by service accounts from those by people, and the
     failures of nodes from changes of the leader.
     """
-    if mark.type == pb.Mark.EVENT:
-        return mark.type, mark.warning
-    if mark.type == pb.Mark.CHANGE:
-        return mark.type, mark.user.startswith(SERVICE_ACCOUNT_PREFIX)
+    if entry.type == pb.Mark.EVENT:
+        return entry.type, entry.warning
+    if entry.type == pb.Mark.CHANGE:
+        return entry.type, entry.user.startswith(SERVICE_ACCOUNT_PREFIX)
     # A change of the leader has no subject.
-    return mark.type, mark.type == pb.Mark.FAILOVER and mark.HasField("subject")
+    return entry.type, entry.type == pb.Mark.FAILOVER and entry.HasField("subject")
 
 
 class _Ring:
-    __slots__ = ("marks", "size")
+    __slots__ = ("entries", "size")
 
     def __init__(self) -> None:
-        # By id, in order of arrival: (serial number, time, serialized mark).
-        self.marks: OrderedDict[str, tuple[int, float, bytes]] = OrderedDict()
+        # By id, in order of arrival: (serial number, time, serialized entry).
+        self.entries: OrderedDict[str, tuple[int, float, bytes]] = OrderedDict()
         # In bytes.
         self.size = 0
 
     def drop(self, id_: str) -> None:
-        if id_ in self.marks:
-            _, _, encoded = self.marks.pop(id_)
+        if id_ in self.entries:
+            _, _, encoded = self.entries.pop(id_)
             self.size -= len(encoded) + _OVERHEAD_BYTES
 
 
 class Timeline:
-    """Keeps marks for a day. A full ring drops its oldest."""
+    """Keeps entries for a day. A full ring drops its oldest."""
 
     def __init__(self) -> None:
         self._rings: defaultdict[tuple[int, bool], _Ring] = defaultdict(_Ring)
-        # The serial number of the newest mark. Pass it to `after` later to get the marks added since.
+        # The serial number of the newest entry. Pass it to `after` later to get the entries added since.
         self.serial = 0
 
-    def add(self, mark: pb.Mark) -> None:
-        """Adds a mark. If one with the same id exists, it is replaced only by a mark with a later `time`."""
-        ring = self._rings[_ring_of(mark)]
-        encoded = mark.SerializeToString()
-        existing = ring.marks.get(mark.id)
-        if existing is not None and existing[1] >= mark.time:
+    def add(self, entry: pb.Mark) -> None:
+        """Adds an entry. It replaces one with the same id only if its `time` is later."""
+        ring = self._rings[_ring_of(entry)]
+        encoded = entry.SerializeToString()
+        existing = ring.entries.get(entry.id)
+        if existing is not None and existing[1] >= entry.time:
             return
-        ring.drop(mark.id)
+        ring.drop(entry.id)
         self.serial += 1
-        ring.marks[mark.id] = self.serial, mark.time, encoded
+        ring.entries[entry.id] = self.serial, entry.time, encoded
         ring.size += len(encoded) + _OVERHEAD_BYTES
         while ring.size > RING_BYTES:
-            ring.drop(next(iter(ring.marks)))
+            ring.drop(next(iter(ring.entries)))
 
     def expire(self, now: float) -> None:
-        """Drops the marks that are older than KEPT_SECONDS."""
+        """Drops the entries that are older than KEPT_SECONDS."""
         for ring in self._rings.values():
-            while ring.marks and next(iter(ring.marks.values()))[1] < now - KEPT_SECONDS:
-                ring.drop(next(iter(ring.marks)))
+            while ring.entries and next(iter(ring.entries.values()))[1] < now - KEPT_SECONDS:
+                ring.drop(next(iter(ring.entries)))
 
     def after(self, serial: int) -> list[bytes]:
-        """Returns the encoded marks that were added after a serial number, in their order."""
+        """Returns the encoded entries that were added after a serial number, in their order."""
         return [encoded for _, encoded in sorted(self._newer(serial))]
 
     def _newer(self, serial: int) -> Iterator[tuple[int, bytes]]:
         for ring in self._rings.values():
-            for number, _, encoded in reversed(ring.marks.values()):
+            for number, _, encoded in reversed(ring.entries.values()):
                 if number <= serial:
                     break
                 yield number, encoded
 
     def between(self, since: float, until: float) -> list[bytes]:
-        """Returns the encoded marks of a span of time, the newest first."""
+        """Returns the encoded entries of a span of time, the newest first."""
         found = [
             (time, serial, encoded)
             for ring in self._rings.values()
-            for serial, time, encoded in ring.marks.values()
+            for serial, time, encoded in ring.entries.values()
             if since <= time <= until
         ]
         return [encoded for _, _, encoded in sorted(found, reverse=True)]

@@ -16,7 +16,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import health
 from orchestra.control.insight.formatting import command, sentence
-from orchestra.control.insight.history.marker import mark_of
+from orchestra.control.insight.history.recorder import timeline_entry_of
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.refs import ObjectName, application_of_pod
 from orchestra.control.insight.why import csi_volumes
@@ -124,10 +124,10 @@ class CauseChain:
             return []
         about = FieldSelector((FieldRequirement("involvedObject.uid", obj.metadata.uid),))
         found = (await self._objects.list(kinds.EVENT, namespace, fields=about, limit=500)).items
-        marks = (mark_of(each, self._now_ns / NS_PER_SECOND) for each in found)
+        entries = (timeline_entry_of(each, self._now_ns / NS_PER_SECOND) for each in found)
         return sorted(
-            (mark for mark in marks if mark.warning or mark.reason == NEAREST_NODE_EVENT_REASON),
-            key=lambda mark: -mark.time,
+            (entry for entry in entries if entry.warning or entry.reason == NEAREST_NODE_EVENT_REASON),
+            key=lambda entry: -entry.time,
         )
 
     async def _add_step(self, obj: ApiObject, depth: int, state: pb.State.ValueType, text: str) -> pb.Step:
@@ -136,9 +136,9 @@ class CauseChain:
         if state in _UNHEALTHY:
             # Skip a pod's BackOff Events, because the failing container gets its own, more detailed step.
             events = (
-                mark
-                for mark in await self._events(obj)
-                if (mark.reason, mark.subject.kind) != ("BackOff", "Pod")
+                entry
+                for entry in await self._events(obj)
+                if (entry.reason, entry.subject.kind) != ("BackOff", "Pod")
             )
             step.events.extend(islice(events, _EVENTS_MAX))
         return step

@@ -1,7 +1,7 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
 A backup begins with the "store", in the format of the Raft snapshots in a data directory: a file header, a
-`SnapshotMark`, the key-value state machine in chunks, and a digest. An annex may follow the store (see
+`SnapshotMetadata`, the key-value state machine in chunks, and a digest. An annex may follow the store (see
 `orchestra.store.persistence.backup_archive`).
 
 A restore brings back the keys, their earlier revisions, and the leases. The restored members form a new
@@ -39,7 +39,7 @@ from orchestra.store.persistence.snapshots import (
     read_chunks,
     read_header,
 )
-from orchestra.store.raft.model import SnapshotMark
+from orchestra.store.raft.model import SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import RESTORING, SNAPSHOTS, identity_of, read_machine
 from orchestra.store.replication.storage.journal import Journal, encode_snapshot_header
@@ -74,10 +74,12 @@ class BackupInfo:
     member_id: str
 
 
-def backup_parts(identity: MemberIdentity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields the bytes of a backup. `chunks` is the encoded state machine as of the log entry `mark`."""
-    encoder = SnapshotEncoder(identity, mark.index)
-    yield encoder.begin() + encoder.chunk(encode_snapshot_header(mark))
+def backup_parts(
+    identity: MemberIdentity, metadata: SnapshotMetadata, chunks: Iterable[bytes]
+) -> Iterator[bytes]:
+    """Yields the bytes of a backup. `chunks` is the encoded state machine as of `metadata.index`."""
+    encoder = SnapshotEncoder(identity, metadata.index)
+    yield encoder.begin() + encoder.chunk(encode_snapshot_header(metadata))
     for chunk in chunks:
         yield encoder.chunk(chunk)
     yield encoder.end()
@@ -173,13 +175,13 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
 
 def _check_store(disk: Disk, path: Path) -> BackupInfo:
     header = _read_file_header(disk, path)
-    mark, machine, hash_ = _read(disk, path)
+    metadata, machine, hash_ = _read(disk, path)
     return BackupInfo(
         revision=machine.revision,
         keys=len(machine),
         bytes=disk.size(path),
-        index=mark.index,
-        term=mark.term,
+        index=metadata.index,
+        term=metadata.term,
         hash=hash_,
         cluster_id=header.cluster_id.hex(),
         member_id=header.member_id.hex(),
@@ -194,14 +196,14 @@ def store_in_backup(file: Path) -> KvStateMachine:
 
 def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     """Writes a `copy` of a backup's store, without the keys under these prefixes. Raises: StorageError."""
-    mark, machine, _ = _read(SystemDisk(), file)
+    metadata, machine, _ = _read(SystemDisk(), file)
     # The deletion is applied as one more log entry.
-    mark = replace(mark, index=mark.index + 1)
+    metadata = replace(metadata, index=metadata.index + 1)
     deletions = [DeleteRange(each, prefix_end(each)) for each in prefixes]
-    machine.apply(mark.index, encode(Txn(success=deletions)))
+    machine.apply(metadata.index, encode(Txn(success=deletions)))
     # The file's header needs an identity, so the copy gets the random ids of a new cluster of one member.
-    identity = identity_of(single_member(name="copy"), mark)
-    write_backup(backup_parts(identity, mark, chunks=snapshot(machine)), copy)
+    identity = identity_of(single_member(name="copy"), metadata)
+    write_backup(backup_parts(identity, metadata, chunks=snapshot(machine)), copy)
 
 
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
@@ -232,15 +234,15 @@ def _write_data_directory(
     """Writes the snapshot, then an empty Raft log (`Journal`), and then the file with the member's ids."""
     # This empty file marks the directory as incomplete, so that no member starts from an interrupted restore.
     replace_file(disk, data_dir / RESTORING, b"")
-    mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
-    identity = identity_of(bootstrap, mark)
+    metadata = SnapshotMetadata(info.index, info.term, bootstrap.configuration)
+    identity = identity_of(bootstrap, metadata)
     snapshots = Snapshots(disk, data_dir / SNAPSHOTS, identity)
     snapshots.open()
-    writer = snapshots.begin(mark.index)
+    writer = snapshots.begin(metadata.index)
     try:
-        writer.write(encode_snapshot_header(mark))
+        writer.write(encode_snapshot_header(metadata))
         chunks = read_chunks(disk, file, identity=None, remedy=_REMEDY, end=_store_end(disk, file))
-        # Skips the mark, which has the membership of the old cluster.
+        # Skips the metadata, which has the membership of the old cluster.
         next(chunks)
         for chunk in chunks:
             writer.write(chunk)
@@ -249,7 +251,7 @@ def _write_data_directory(
         writer.abort()
         raise
     journal = Journal(disk, data_dir / WAL, identity)
-    journal.create(mark)
+    journal.create(metadata)
     journal.close()
     save_identity(disk, data_dir, identity)
     disk.remove(data_dir / RESTORING)
@@ -291,17 +293,18 @@ def _sha256(disk: Disk, path: Path, length: int) -> bytes:
     return digest.digest()
 
 
-def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, KvStateMachine, str]:
-    """Returns a backup's mark, its state machine, and the hash of the state machine's chunks."""
+def _read(disk: Disk, path: Path) -> tuple[SnapshotMetadata, KvStateMachine, str]:
+    """Returns a backup's metadata, its state machine, and the hash of the state machine's chunks."""
     digest = blake2b(digest_size=16)
 
     def hashed_chunks() -> Iterator[bytes]:
         chunks = read_chunks(disk, path, identity=None, remedy=_REMEDY, end=_store_end(disk, path))
-        # The first chunk, the mark, is not hashed: a restored cluster has the same state but other members.
+        # The first chunk, the metadata, is not hashed: a restored cluster has the same state but other
+        # members.
         yield from islice(chunks, 1)
         for chunk in chunks:
             digest.update(chunk)
             yield chunk
 
-    mark, machine = read_machine(hashed_chunks(), path, _REMEDY)
-    return mark, machine, digest.hexdigest()
+    metadata, machine = read_machine(hashed_chunks(), path, _REMEDY)
+    return metadata, machine, digest.hexdigest()

@@ -25,7 +25,7 @@ from orchestra.store.persistence.identity import IDENTITY_FILE, WAL, MemberIdent
 from orchestra.store.persistence.overlay import OverlayDisk
 from orchestra.store.persistence.wal import SEGMENT_BYTES
 from orchestra.store.raft.encoding import decode_configuration
-from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
+from orchestra.store.raft.model import Entry, EntryKind, SnapshotMetadata
 from orchestra.store.replication.backups.backup import BackupInfo, backup_parts, write_backup
 from orchestra.store.replication.raft_loop.applier import decode_command
 from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, DataDirectory
@@ -63,15 +63,15 @@ def save_offline(
         raise StorageError(f"{file}: is in the data directory, which must not change; choose another place")
     directory = DataDirectory.open(overlay, data_dir, identity.name, SEGMENT_BYTES)
     try:
-        mark, machine = _apply_all(directory.mark, directory.machine, directory.entries)
-        if not mark.index:
+        metadata, machine = _apply_all(directory.snapshot_metadata, directory.machine, directory.entries)
+        if not metadata.index:
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
         annex = items(machine) if items else ()
-        info = write_backup(backup_parts(identity, mark, snapshot(machine)), file, disk, annex)
+        info = write_backup(backup_parts(identity, metadata, snapshot(machine)), file, disk, annex)
         last_known_commit = directory.hard_state.commit
-        return OfflineBackup(info, identity.name, uncommitted=mark.index - last_known_commit)
+        return OfflineBackup(info, identity.name, uncommitted=metadata.index - last_known_commit)
     finally:
         directory.close()
 
@@ -104,14 +104,14 @@ def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
 
 
 def _apply_all(
-    mark: SnapshotMark, machine: KvStateMachine, entries: Sequence[Entry]
-) -> tuple[SnapshotMark, KvStateMachine]:
-    """Applies all entries to the machine, and returns its new mark and the machine.
+    metadata: SnapshotMetadata, machine: KvStateMachine, entries: Sequence[Entry]
+) -> tuple[SnapshotMetadata, KvStateMachine]:
+    """Applies all entries to the machine, and returns its new metadata and the machine.
 
     Raises: StorageError if an entry has a command that only a newer version of Orchestra can decode.
     """
-    term = mark.term
-    configuration = mark.configuration
+    term = metadata.term
+    configuration = metadata.configuration
     for entry in entries:
         term = entry.term
         if entry.kind is EntryKind.CONFIGURATION:
@@ -124,4 +124,4 @@ def _apply_all(
         except CommandRefused:
             # A refused command changes nothing.
             continue
-    return SnapshotMark(machine.applied_index, term, configuration), machine
+    return SnapshotMetadata(machine.applied_index, term, configuration), machine

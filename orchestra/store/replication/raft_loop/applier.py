@@ -14,7 +14,7 @@ from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.persistence.errors import WrongIdentity
-from orchestra.store.raft.model import Entry, EntryKind, SnapshotMark
+from orchestra.store.raft.model import Entry, EntryKind, SnapshotMetadata
 from orchestra.store.replication.requests.proposals import (
     ENTRY_HEADER_BYTES,
     ProposalQueue,
@@ -35,18 +35,18 @@ class EntryApplier:
         self,
         own_id: int,
         machine: KvStateMachine,
-        mark: SnapshotMark,
+        metadata: SnapshotMetadata,
         store: LocalStore,
         proposals: ProposalQueue,
         lessor: Callable[[], Lessor | None],
     ) -> None:
-        """Starts from `machine`, which was restored from the snapshot that `mark` describes.
+        """Starts from `machine`, which was restored from the snapshot that `metadata` describes.
 
         `lessor` returns the object that expires leases, or None while this member does not lead.
         """
         self.machine = machine
         # The term of the last applied entry.
-        self.applied_term = mark.term
+        self.applied_term = metadata.term
         self._own_id = own_id
         self._store = store
         self._proposals = proposals
@@ -100,10 +100,10 @@ class EntryApplier:
                 proposal.succeed(result)
         self._store.applied()
 
-    def replace_machine(self, machine: KvStateMachine, mark: SnapshotMark) -> None:
+    def replace_machine(self, machine: KvStateMachine, metadata: SnapshotMetadata) -> None:
         """Switches to the machine that was restored from the leader's snapshot."""
         self.machine = machine
-        self.applied_term = mark.term
+        self.applied_term = metadata.term
         # A waiting proposal that was already sent to a leader may or may not be included in the snapshot.
         # Its result is unknown, so this call fails it.
         self._proposals.on_snapshot_installed()

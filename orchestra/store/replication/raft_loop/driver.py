@@ -20,7 +20,7 @@ from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, RaftRole, Ready, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, RaftRole, Ready, SnapshotMetadata
 from orchestra.store.replication.network.messages import (
     Busy,
     LatencyEcho,
@@ -131,7 +131,7 @@ class DriverEvents(Protocol):
         """A tick has passed. The only member of a cluster has no ticks."""
         ...
 
-    def on_snapshot_installed(self, mark: SnapshotMark) -> None:
+    def on_snapshot_installed(self, metadata: SnapshotMetadata) -> None:
         """A snapshot from the leader has replaced the machine."""
         ...
 
@@ -194,9 +194,12 @@ class RaftDriver:
         }
         self._stopping = False
         # Whether this member has applied a configuration that includes it. Until then, a configuration that
-        # lacks it is not a removal, but dates from before it was added. The mark's index is 0 if there is no
-        # snapshot.
-        self._has_joined = directory.mark.index > 0 and core.node in directory.mark.configuration.all_members
+        # lacks it is not a removal, but dates from before it was added. The snapshot's index is 0 if there is
+        # no snapshot.
+        self._has_joined = (
+            directory.snapshot_metadata.index > 0
+            and core.node in directory.snapshot_metadata.configuration.all_members
+        )
 
     async def run(self) -> None:
         """Runs the loop until `stop`. Raises: StorageError, MemberRemoved."""
@@ -436,8 +439,8 @@ class RaftDriver:
         if ready.reads:
             self._reads.handle_answers(ready.reads, self._applier.machine.applied_index)
         for node in ready.snapshots_wanted:
-            mark, machine = self.applied_state()
-            self.core.offer_snapshot(node, mark, snapshot(machine))
+            metadata, machine = self.applied_state()
+            self.core.offer_snapshot(node, metadata, snapshot(machine))
         if ready.committed:
             for entry in ready.committed:
                 if entry.kind is EntryKind.CONFIGURATION:
@@ -472,8 +475,8 @@ class RaftDriver:
                 f"again, move {self._directory.path} away and add it as a new member"
             )
 
-    def applied_state(self) -> tuple[SnapshotMark, KvStateMachine]:
-        """Returns the mark of the last applied entry, and the machine: all that a snapshot needs."""
+    def applied_state(self) -> tuple[SnapshotMetadata, KvStateMachine]:
+        """Returns the metadata and the machine for a snapshot at the last applied entry."""
         machine = self._applier.machine
         index = machine.applied_index
-        return SnapshotMark(index, self._applier.applied_term, self.core.configuration_at(index)), machine
+        return SnapshotMetadata(index, self._applier.applied_term, self.core.configuration_at(index)), machine

@@ -15,7 +15,7 @@ from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.errors import DiskFull, StorageError
 from orchestra.store.persistence.snapshots import KEPT_SNAPSHOTS, SnapshotWriter
-from orchestra.store.raft.model import Entry, HardState, SnapshotChunk, SnapshotMark
+from orchestra.store.raft.model import Entry, HardState, SnapshotChunk, SnapshotMetadata
 from orchestra.store.replication.settings import MemberSettings
 from orchestra.store.replication.storage.datadir import DataDirectory
 from orchestra.store.replication.storage.io_thread import IoThread
@@ -52,14 +52,14 @@ class SnapshotTaker:
         settings: MemberSettings,
         log_io: IoThread,
         snapshot_io: IoThread,
-        applied_state: Callable[[], tuple[SnapshotMark, KvStateMachine]],
+        applied_state: Callable[[], tuple[SnapshotMetadata, KvStateMachine]],
         durable_index: Callable[[], int],
     ) -> None:
         """Creates the snapshot taker.
 
         `log_io` is the thread that owns the log's files, and `snapshot_io` the thread that writes snapshots.
-        `applied_state` returns the mark of the last applied entry and the machine. `durable_index` returns
-        the index of the last entry on disk.
+        `applied_state` returns the snapshot metadata of the last applied entry and the machine.
+        `durable_index` returns the index of the last entry on disk.
         """
         self._durable_index = durable_index
         self._directory = directory
@@ -75,7 +75,7 @@ class SnapshotTaker:
         self._attempt_finished = asyncio.Event()
         self._stopping = False
         # The log index of the last snapshot that was attempted or installed.
-        self._last_snapshot_index = directory.mark.index
+        self._last_snapshot_index = directory.snapshot_metadata.index
         # The value of `journal.appended_bytes` at that snapshot. That counter restarts at 0 in each process.
         # A negative initial value makes `log_bytes` include the entries that were on disk at startup.
         self._appended_bytes_at_snapshot = -directory.log_bytes
@@ -131,12 +131,12 @@ class SnapshotTaker:
         await self._log_io.run(self._directory.journal.end_segment)
         for _ in range(KEPT_SNAPSHOTS):
             await make_dummy_write()
-            mark, _ = self._applied_state()
+            metadata, _ = self._applied_state()
             while True:
                 self._attempt_finished.clear()
                 self._due.set()
                 await self._attempt_finished.wait()
-                if self._directory.mark.index >= mark.index:
+                if self._directory.snapshot_metadata.index >= metadata.index:
                     break
                 await asyncio.sleep(_REPLACE_RETRY_SECONDS)
 
@@ -148,21 +148,21 @@ class SnapshotTaker:
 
     async def _take_snapshot(self) -> None:
         directory = self._directory
-        mark, machine = self._applied_state()
-        if mark.index <= directory.mark.index:
+        metadata, machine = self._applied_state()
+        if metadata.index <= directory.snapshot_metadata.index:
             return
         # Even if this snapshot fails, the next is due only when the log has grown as much again.
-        self._last_snapshot_index = mark.index
+        self._last_snapshot_index = metadata.index
         self._appended_bytes_at_snapshot = directory.journal.appended_bytes
         # This captures the state now. Iterating over the result encodes it.
         chunks = snapshot(machine)
         # Entries may be applied before they are on this disk, but a snapshot must not be ahead of the log.
-        while self._durable_index() < mark.index:
+        while self._durable_index() < metadata.index:
             if self._stopping:
                 return
             self._log_persisted.clear()
             await self._log_persisted.wait()
-        writer = await self._snapshot_io.run(lambda: directory.begin_snapshot(mark))
+        writer = await self._snapshot_io.run(lambda: directory.begin_snapshot(metadata))
         try:
             for chunk in chunks:
                 await self._snapshot_io.run(partial(writer.write, chunk))
@@ -174,10 +174,13 @@ class SnapshotTaker:
             await self._snapshot_io.run(writer.abort)
             raise
         # This runs on the log's thread, so that it cannot race with installing a snapshot from the leader.
-        removed = await self._log_io.run(lambda: directory.commit_snapshot(writer, mark))
+        removed = await self._log_io.run(lambda: directory.commit_snapshot(writer, metadata))
         if removed is not None:
             log.info(
-                "took a snapshot", index=mark.index, bytes=directory.snapshot_bytes, log_files_removed=removed
+                "took a snapshot",
+                index=metadata.index,
+                bytes=directory.snapshot_bytes,
+                log_files_removed=removed,
             )
 
 
@@ -202,12 +205,12 @@ class SnapshotReceiver:
         for chunk in chunks:
             if chunk.sequence == 0:
                 self.abort()
-                self._writer = self._directory.begin_snapshot(chunk.mark)
+                self._writer = self._directory.begin_snapshot(chunk.metadata)
             assert self._writer is not None
             self._writer.write(chunk.data)
 
     async def install(
-        self, mark: SnapshotMark, hard_state: HardState | None, old: KvStateMachine
+        self, metadata: SnapshotMetadata, hard_state: HardState | None, old: KvStateMachine
     ) -> KvStateMachine:
         """Replaces the log, and returns the machine that replaces `old`. Raises: StorageError."""
         # The new machine reuses the old one's unchanged values, so that memory use does not double.
@@ -215,7 +218,7 @@ class SnapshotReceiver:
         writer, self._writer = self._writer, None
         assert writer is not None
         return await self._io.run(
-            lambda: self._directory.install(writer, mark, hard_state, old_keys_and_values)
+            lambda: self._directory.install(writer, metadata, hard_state, old_keys_and_values)
         )
 
     async def discard(self) -> None:

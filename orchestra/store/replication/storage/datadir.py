@@ -8,7 +8,7 @@ created. So an interrupted creation leaves no identity file, and the next start 
 The key-value state machine is restored from the newest snapshot, which also has the applied index. Later
 entries are in the "journal", Raft's log in `wal/`. They are applied once they are known to be committed.
 
-A snapshot file has a header, which is the `SnapshotMark`, and the machine's data in chunks.
+A snapshot file has a header, which is the `SnapshotMetadata`, and the machine's data in chunks.
 
 All functions block: call them on an I/O thread.
 """
@@ -41,8 +41,8 @@ from orchestra.store.persistence.identity import (
     save_identity,
 )
 from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
-from orchestra.store.raft.encoding import decode_mark, encode_mark
-from orchestra.store.raft.model import Entry, HardState, SnapshotMark
+from orchestra.store.raft.encoding import decode_snapshot_metadata, encode_snapshot_metadata
+from orchestra.store.raft.model import Entry, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.journal import (
     Journal,
@@ -70,8 +70,8 @@ class DataDirectory:
     snapshots: Snapshots
     # The machine that was restored when the directory was opened, or later from a snapshot of the leader.
     machine: KvStateMachine
-    # The mark of the newest snapshot. Without a snapshot it has index 0 and the initial members.
-    mark: SnapshotMark
+    # The metadata of the newest snapshot. Without a snapshot it has index 0 and the initial members.
+    snapshot_metadata: SnapshotMetadata
     # The term, vote and commit index when the directory was opened. The commit index is at least that of the
     # snapshot that was restored then.
     hard_state: HardState
@@ -116,9 +116,9 @@ class DataDirectory:
     def _load(cls, disk: Disk, path: Path, identity: MemberIdentity, segment_bytes: int, lock: Lock) -> Self:
         snapshots = Snapshots(disk, path / SNAPSHOTS, identity)
         snapshots.open()
-        mark, machine = _restore_machine(path, identity, snapshots)
+        metadata, machine = _restore_machine(path, identity, snapshots)
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
-        entries = journal.open(mark)
+        entries = journal.open(metadata)
         newest = max(snapshots.indices(), default=0)
         # If the newest snapshot was damaged, the machine was restored from an older one, or is empty. That
         # loses nothing only if the log has all entries up to the damaged snapshot's index.
@@ -135,39 +135,39 @@ class DataDirectory:
             journal=journal,
             snapshots=snapshots,
             machine=machine,
-            mark=mark,
+            snapshot_metadata=metadata,
             hard_state=journal.hard_state,
             entries=entries,
-            snapshot_bytes=snapshots.size(mark.index) if mark.index in snapshots.indices() else 0,
+            snapshot_bytes=snapshots.size(metadata.index) if metadata.index in snapshots.indices() else 0,
             log_bytes=sum(len(entry.data) for entry in entries),
             _lock=lock,
         )
 
-    def begin_snapshot(self, mark: SnapshotMark) -> SnapshotWriter:
+    def begin_snapshot(self, metadata: SnapshotMetadata) -> SnapshotWriter:
         """Starts a snapshot file. The caller then writes the machine's chunks to it.
 
         Raises: DiskFull, DiskFailed.
         """
-        writer = self.snapshots.begin(mark.index)
+        writer = self.snapshots.begin(metadata.index)
         try:
-            writer.write(encode_snapshot_header(mark))
+            writer.write(encode_snapshot_header(metadata))
         except StorageError:
             writer.abort()
             raise
         return writer
 
-    def commit_snapshot(self, writer: SnapshotWriter, mark: SnapshotMark) -> int | None:
+    def commit_snapshot(self, writer: SnapshotWriter, metadata: SnapshotMetadata) -> int | None:
         """Commits a snapshot that this member has taken, and removes old snapshots and log files.
 
         Returns the number of removed log files. If a newer snapshot from the leader was installed meanwhile,
         it discards this snapshot and returns None.
         Raises: DiskFull, DiskFailed.
         """
-        if mark.index <= self.mark.index:
+        if metadata.index <= self.snapshot_metadata.index:
             writer.abort()
             return None
         size = _commit_or_abort(writer)
-        self.mark = mark
+        self.snapshot_metadata = metadata
         self.snapshot_bytes = size
         # If the new snapshot turns out to be damaged, the member needs the previous one and the log after it.
         previous_snapshot_index = self.snapshots.prune()
@@ -176,7 +176,7 @@ class DataDirectory:
     def install(
         self,
         writer: SnapshotWriter,
-        mark: SnapshotMark,
+        metadata: SnapshotMetadata,
         hard_state: HardState | None,
         old_keys: KeyIndex[KeyValue] | None = None,
     ) -> KvStateMachine:
@@ -191,12 +191,12 @@ class DataDirectory:
         """
         try:
             writer.seal()
-            mark_in_file, machine = read_machine(
-                writer.chunks(), self.snapshots.path(mark.index), old_keys=old_keys
+            metadata_in_file, machine = read_machine(
+                writer.chunks(), self.snapshots.path(metadata.index), old_keys=old_keys
             )
-            if mark_in_file != mark:
+            if metadata_in_file != metadata:
                 raise Damaged(
-                    self.snapshots.path(mark.index),
+                    self.snapshots.path(metadata.index),
                     offset=0,
                     problem="it is of another index",
                     remedy="Have it sent again.",
@@ -206,11 +206,11 @@ class DataDirectory:
             raise
         size = _commit_or_abort(writer)
         try:
-            self.journal.record_snapshot(mark, hard_state)
+            self.journal.record_snapshot(metadata, hard_state)
         except DiskFull:
-            self.snapshots.discard(mark.index)
+            self.snapshots.discard(metadata.index)
             raise
-        self.mark = mark
+        self.snapshot_metadata = metadata
         self.snapshot_bytes = size
         self.journal.drop_through(self.snapshots.prune())
         self.machine = machine
@@ -262,35 +262,40 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
                 "to start this member empty.",
             )
     replace_file(disk, path / CREATING, b"")
-    mark = SnapshotMark(index=0, term=0, configuration=bootstrap.configuration)
-    identity = identity_of(bootstrap, mark)
+    metadata = SnapshotMetadata(index=0, term=0, configuration=bootstrap.configuration)
+    identity = identity_of(bootstrap, metadata)
     journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
-    journal.create(mark)
+    journal.create(metadata)
     journal.close()
     save_identity(disk, path, identity)
     return identity
 
 
-def identity_of(bootstrap: Bootstrap, mark: SnapshotMark) -> MemberIdentity:
-    """Returns the identity of a new member whose log begins after `mark`."""
+def identity_of(bootstrap: Bootstrap, metadata: SnapshotMetadata) -> MemberIdentity:
+    """Returns the identity of a new member whose log begins after `metadata`."""
     return MemberIdentity(
-        bootstrap.cluster_id, f"{bootstrap.member_id:016x}", bootstrap.name, beginning=encode_mark(mark)
+        bootstrap.cluster_id,
+        f"{bootstrap.member_id:016x}",
+        bootstrap.name,
+        beginning=encode_snapshot_metadata(metadata),
     )
 
 
 def _restore_machine(
     path: Path, identity: MemberIdentity, snapshots: Snapshots
-) -> tuple[SnapshotMark, KvStateMachine]:
+) -> tuple[SnapshotMetadata, KvStateMachine]:
     """Restores the machine from the newest usable snapshot. Without any snapshot, the machine is empty."""
     loaded = snapshots.load(lambda chunks: read_machine(chunks, path / SNAPSHOTS))
     if loaded is not None:
-        index, (mark, machine) = loaded
-        if mark.index != index:
-            raise StorageError(f"{snapshots.path(index)}: it is the snapshot at {mark.index}; rename it back")
-        return mark, machine
+        index, (metadata, machine) = loaded
+        if metadata.index != index:
+            raise StorageError(
+                f"{snapshots.path(index)}: it is the snapshot at {metadata.index}; rename it back"
+            )
+        return metadata, machine
     try:
-        # `identity.beginning` is the mark with which this directory was created.
-        initial_mark = decode_mark(identity.beginning)
+        # `identity.beginning` is the metadata with which this directory was created.
+        initial_metadata = decode_snapshot_metadata(identity.beginning)
     except DecodeError as error:
         raise Damaged(
             path / IDENTITY_FILE,
@@ -298,31 +303,31 @@ def _restore_machine(
             problem=f"not an identity ({error})",
             remedy="Put it back from a backup.",
         ) from error
-    if initial_mark.index:
+    if initial_metadata.index:
         # An index above 0 means that the directory was restored from a backup. The backup's data is in
         # snapshots and not in the log, so the member cannot start without a snapshot.
         raise Damaged(
-            snapshots.path(initial_mark.index),
+            snapshots.path(initial_metadata.index),
             offset=0,
             problem="the member began with it, and no other can be used",
             remedy=_REMEDY,
         )
-    return initial_mark, KvStateMachine()
+    return initial_metadata, KvStateMachine()
 
 
 def read_machine(
     chunks: Iterator[bytes], path: Path, remedy: str = _REMEDY, old_keys: KeyIndex[KeyValue] | None = None
-) -> tuple[SnapshotMark, KvStateMachine]:
-    """Decodes the chunks of a snapshot file into its mark and its machine.
+) -> tuple[SnapshotMetadata, KvStateMachine]:
+    """Decodes the chunks of a snapshot file into its metadata and its machine.
 
     Raises: Damaged, with `path` and the advice `remedy` in the message.
     """
     try:
-        mark = decode_snapshot_header(next(chunks, b""))
+        metadata = decode_snapshot_header(next(chunks, b""))
         machine = restore(chunks, old_keys)
     except (ValueError, DecodeError) as error:
         raise Damaged(path, offset=0, problem=f"it has no readable store ({error})", remedy=remedy) from error
-    if machine.applied_index != mark.index:
-        problem = f"its header says entry {mark.index}, and its content {machine.applied_index}"
+    if machine.applied_index != metadata.index:
+        problem = f"its header says entry {metadata.index}, and its content {machine.applied_index}"
         raise Damaged(path, offset=0, problem=problem, remedy=remedy)
-    return mark, machine
+    return metadata, machine

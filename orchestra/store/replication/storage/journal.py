@@ -1,8 +1,8 @@
 """The journal: Raft's log on disk, as records in a write-ahead log (`Wal`) that is split into segment files.
 
-A record is a log entry, a hard state, or the mark of an installed snapshot. Records are only appended. When a
-new leader overwrites uncommitted entries, the old records stay, and the later record for an index wins. These
-invariants hold after every record, and so after any crash:
+A record is a log entry, a hard state, or the metadata of an installed snapshot. Records are only appended.
+When a new leader overwrites uncommitted entries, the old records stay, and the later record for an index
+wins. These invariants hold after every record, and so after any crash:
 
 - The hard state's term is at least the term of every entry written so far.
 - The hard state's commit index is that of an entry already written, or of an installed snapshot.
@@ -31,16 +31,16 @@ from orchestra.store.persistence.wal import REMEDY, SEGMENT_BYTES, Wal
 from orchestra.store.raft.encoding import (
     decode_entry,
     decode_hard_state,
-    decode_mark,
+    decode_snapshot_metadata,
     encode_entry,
     encode_hard_state,
-    encode_mark,
-    mark_from_wire,
-    mark_to_wire,
+    encode_snapshot_metadata,
+    snapshot_metadata_from_wire,
+    snapshot_metadata_to_wire,
 )
-from orchestra.store.raft.model import Configuration, Entry, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, HardState, SnapshotMetadata
 
-# The types of the journal's records, as they are stored. An INSTALLED record holds the mark of a snapshot
+# The types of the journal's records, as they are stored. An INSTALLED record holds the metadata of a snapshot
 # that the leader has sent.
 ENTRY = 2
 HARD_STATE = 3
@@ -53,16 +53,16 @@ class SegmentHead(NamedTuple):
     """The first record of a segment: the state at that point, so that earlier segments can be removed."""
 
     hard_state: HardState
-    # The last snapshot that was received from the leader, or else the mark at which the journal was created.
-    mark: SnapshotMark
+    # The last snapshot that was received from the leader, or else the one that was given to `create`.
+    snapshot_metadata: SnapshotMetadata
     # The index of the last entry before this segment.
     last_index: int
 
 
-def encode_segment_head(hard_state: HardState, mark: SnapshotMark, last_index: int) -> bytes:
+def encode_segment_head(hard_state: HardState, metadata: SnapshotMetadata, last_index: int) -> bytes:
     return pb.SegmentHead(
         hard_state=pb.HardState.FromString(encode_hard_state(hard_state)),
-        mark=mark_to_wire(mark),
+        mark=snapshot_metadata_to_wire(metadata),
         last_index=last_index,
     ).SerializeToString()
 
@@ -71,16 +71,16 @@ def decode_segment_head(payload: bytes) -> SegmentHead:
     """Decodes the first record of a segment. Raises: DecodeError."""
     head = pb.SegmentHead.FromString(payload)
     hard_state = decode_hard_state(head.hard_state.SerializeToString())
-    return SegmentHead(hard_state, mark_from_wire(head.mark), head.last_index)
+    return SegmentHead(hard_state, snapshot_metadata_from_wire(head.mark), head.last_index)
 
 
-def encode_snapshot_header(mark: SnapshotMark) -> bytes:
-    return pb.SnapshotHeader(mark=mark_to_wire(mark)).SerializeToString()
+def encode_snapshot_header(metadata: SnapshotMetadata) -> bytes:
+    return pb.SnapshotHeader(mark=snapshot_metadata_to_wire(metadata)).SerializeToString()
 
 
-def decode_snapshot_header(chunk: bytes) -> SnapshotMark:
-    """Decodes the header of a snapshot file into the snapshot's mark. Raises: DecodeError."""
-    return mark_from_wire(pb.SnapshotHeader.FromString(chunk).mark)
+def decode_snapshot_header(chunk: bytes) -> SnapshotMetadata:
+    """Decodes the header of a snapshot file into the snapshot's metadata. Raises: DecodeError."""
+    return snapshot_metadata_from_wire(pb.SnapshotHeader.FromString(chunk).mark)
 
 
 class Journal:
@@ -98,11 +98,11 @@ class Journal:
         # A newer hard state that waits for the next write, or None. It differs from `_hard_state` only in the
         # commit index, which Raft can afford to lose in a crash.
         self._unwritten_hard_state: HardState | None = None
-        # The index of the last entry, or that of `_mark` if no entry follows it.
+        # The index of the last entry, or that of `_snapshot_metadata` if no entry follows it.
         self._last_index = 0
-        # The last snapshot that was received from the leader, or else the mark that was given to `create`.
-        # Snapshots that this member takes of its own data are not recorded in the journal.
-        self._mark = SnapshotMark(index=0, term=0, configuration=Configuration(frozenset()))
+        # The last snapshot that was received from the leader, or else the metadata that was given to
+        # `create`. Snapshots that this member takes of its own data are not recorded in the journal.
+        self._snapshot_metadata = SnapshotMetadata(index=0, term=0, configuration=Configuration(frozenset()))
         # For each segment, oldest first, its "end": the segment has no valid entry with a higher index.
         # (Overwritten entries are not valid.) It can be removed once a snapshot includes that index.
         self._segment_ends: list[int] = []
@@ -123,19 +123,19 @@ class Journal:
         return self._last_index
 
     def _encode_segment_head(self) -> bytes:
-        return encode_segment_head(self._hard_state, self._mark, self._last_index)
+        return encode_segment_head(self._hard_state, self._snapshot_metadata, self._last_index)
 
     # Opening.
 
-    def create(self, mark: SnapshotMark) -> None:
-        """Creates an empty log that begins after `mark`. Raises: StorageError, OSError."""
-        self._mark = mark
-        self._last_index = mark.index
-        self._hard_state = HardState(term=mark.term, vote=0, commit=mark.index)
+    def create(self, metadata: SnapshotMetadata) -> None:
+        """Creates an empty log that begins after `metadata`. Raises: StorageError, OSError."""
+        self._snapshot_metadata = metadata
+        self._last_index = metadata.index
+        self._hard_state = HardState(term=metadata.term, vote=0, commit=metadata.index)
         self._wal.create()
         self._segment_ends = [0]
 
-    def open(self, snapshot: SnapshotMark) -> list[Entry]:
+    def open(self, snapshot: SnapshotMetadata) -> list[Entry]:
         """Reads the log, and returns the entries after `snapshot`, the snapshot that the caller has loaded.
 
         If the log does not reach that snapshot or conflicts with it, the process stopped while it was
@@ -154,7 +154,7 @@ class Journal:
         for position, record in self._wal.replay(start):
             replay.apply_record(position, record)
         self._hard_state = replay.hard_state
-        self._mark = replay.mark
+        self._snapshot_metadata = replay.snapshot_metadata
         self._last_index = replay.last_index
         self._check_no_gap(snapshot, replay.first_index)
         # The position of the snapshot's last entry in `replay.entries`; negative if these begin after it.
@@ -181,13 +181,15 @@ class Journal:
         except DecodeError as error:
             raise self._damaged(f"the first record of a file cannot be read ({error})") from error
 
-    def _check_no_gap(self, snapshot: SnapshotMark, first: int) -> None:
+    def _check_no_gap(self, snapshot: SnapshotMetadata, first: int) -> None:
         """Raises Damaged if entries are missing between `snapshot` and `first`, the log's first index."""
-        mark = self._mark
-        if mark.index > snapshot.index or (mark.index == snapshot.index and mark.term != snapshot.term):
+        metadata = self._snapshot_metadata
+        if metadata.index > snapshot.index or (
+            metadata.index == snapshot.index and metadata.term != snapshot.term
+        ):
             raise self._damaged(
-                f"the log begins after a snapshot at entry {mark.index} of term {mark.term}, and the newest "
-                f"that can be used is at {snapshot.index} of term {snapshot.term}"
+                f"the log begins after a snapshot at entry {metadata.index} of term {metadata.term}, "
+                f"and the newest that can be used is at {snapshot.index} of term {snapshot.term}"
             )
         if first > snapshot.index + 1:
             raise self._damaged(
@@ -249,7 +251,7 @@ class Journal:
         if new.term < current.term or not current.commit <= new.commit <= last:
             raise ValueError(f"{new} cannot follow {current} with a log up to {last}")
 
-    def record_snapshot(self, mark: SnapshotMark, hard_state: HardState | None) -> None:
+    def record_snapshot(self, metadata: SnapshotMetadata, hard_state: HardState | None) -> None:
         """Records that a snapshot from the leader has replaced the log. Its file must already be durable.
 
         Raises: DiskFull, and then nothing was written; DiskFailed; ValueError if the snapshot is older than
@@ -257,20 +259,20 @@ class Journal:
         """
         on_disk = self._hard_state
         new = hard_state or self.hard_state
-        if mark.index < self.hard_state.commit or new.term < on_disk.term:
-            raise ValueError(f"a snapshot at entry {mark.index} in {new} cannot follow {self.hard_state}")
-        if new.term < mark.term:
-            new = HardState(mark.term)
-        new = replace(new, commit=mark.index)
+        if metadata.index < self.hard_state.commit or new.term < on_disk.term:
+            raise ValueError(f"a snapshot at entry {metadata.index} in {new} cannot follow {self.hard_state}")
+        if new.term < metadata.term:
+            new = HardState(metadata.term)
+        new = replace(new, commit=metadata.index)
         # A new term is written first. The INSTALLED record itself raises the commit index.
-        before_mark = replace(new, commit=on_disk.commit)
-        records = [] if before_mark == on_disk else [(HARD_STATE, encode_hard_state(before_mark))]
-        records.append((INSTALLED, encode_mark(mark)))
+        before_snapshot = replace(new, commit=on_disk.commit)
+        records = [] if before_snapshot == on_disk else [(HARD_STATE, encode_hard_state(before_snapshot))]
+        records.append((INSTALLED, encode_snapshot_metadata(metadata)))
         self._wal.append(records)
         self._hard_state = new
         self._unwritten_hard_state = None
-        self._mark = mark
-        self._last_index = mark.index
+        self._snapshot_metadata = metadata
+        self._last_index = metadata.index
         _truncate_segment_ends(self._segment_ends, self._wal.segment_count, last=0)
 
     # Removing old segments.
@@ -321,7 +323,7 @@ class _Replay:
         self._segment_ends = ends
         # These three are the Journal's state after the records so far.
         self.hard_state = head.hard_state
-        self.mark = head.mark
+        self.snapshot_metadata = head.snapshot_metadata
         self.last_index = head.last_index
         # `entries` holds exactly the entries from `first_index` to `last_index`.
         self.first_index = self.last_index + 1
@@ -335,7 +337,7 @@ class _Replay:
             elif record.type == HARD_STATE:
                 problem = self._apply_hard_state(decode_hard_state(record.payload))
             elif record.type == INSTALLED:
-                problem = self._apply_snapshot(position, decode_mark(record.payload))
+                problem = self._apply_snapshot(position, decode_snapshot_metadata(record.payload))
             else:
                 raise WrongIdentity(
                     f"{self._wal.path(position)}: record {record.index} is of type {record.type}, which "
@@ -372,14 +374,14 @@ class _Replay:
         self.hard_state = hard_state
         return ""
 
-    def _apply_snapshot(self, position: int, mark: SnapshotMark) -> str:
-        if mark.term > self.hard_state.term or mark.index < self.hard_state.commit:
-            return f"a snapshot at entry {mark.index} of term {mark.term} after {self.hard_state}"
-        self.mark = mark
-        self.last_index = mark.index
-        self.first_index = mark.index + 1
+    def _apply_snapshot(self, position: int, metadata: SnapshotMetadata) -> str:
+        if metadata.term > self.hard_state.term or metadata.index < self.hard_state.commit:
+            return f"a snapshot at entry {metadata.index} of term {metadata.term} after {self.hard_state}"
+        self.snapshot_metadata = metadata
+        self.last_index = metadata.index
+        self.first_index = metadata.index + 1
         self.entries = []
-        self.hard_state = replace(self.hard_state, commit=mark.index)
+        self.hard_state = replace(self.hard_state, commit=metadata.index)
         _truncate_segment_ends(self._segment_ends, position + 1, last=0)
         return ""
 

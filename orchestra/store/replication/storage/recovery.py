@@ -23,9 +23,9 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
     """
     own_id = int(directory.identity.member_id, 16)
     hard_state = directory.hard_state
-    mark = directory.mark
+    metadata = directory.snapshot_metadata
     entries = directory.entries
-    configurations: list[Configuration] = [mark.configuration]
+    configurations: list[Configuration] = [metadata.configuration]
     configurations += [
         decode_configuration(each.data) for each in entries if each.kind is EntryKind.CONFIGURATION
     ]
@@ -40,6 +40,6 @@ def restore_core(directory: DataDirectory, settings: MemberSettings, rng: random
             append_bytes_max=settings.append_bytes_max,
             inflight_max=settings.inflight_max,
         ),
-        RestoredState(hard_state, mark, entries, applied=mark.index),
+        RestoredState(hard_state, metadata, entries, applied=metadata.index),
         rng,
     )

@@ -16,18 +16,18 @@ def test_limits_stay_below_infinity_on_every_kernel(node: int, counter: int) -> 
     tag = node << process_tags.COUNTER_BITS | counter
     soft, hard = process_tags.limits_of(tag)
     assert 0 <= soft < hard < INFINITY
-    assert process_tags.mark_from(soft, hard) == process_tags.mark_of(tag)
+    assert process_tags.hash_from(soft, hard) == process_tags.hash_of(tag)
 
 
 @given(NODES, COUNTERS)
-def test_a_container_of_0_3_0_has_the_same_mark(node: int, counter: int) -> None:
+def test_a_container_of_0_3_0_has_the_same_hash(node: int, counter: int) -> None:
     """0.3.0 sets the whole tag as both limits."""
     tag = node << process_tags.COUNTER_BITS | counter
     if tag > 1 << process_tags.COUNTER_BITS:
-        assert process_tags.mark_from(tag, tag) == process_tags.mark_of(tag)
+        assert process_tags.hash_from(tag, tag) == process_tags.hash_of(tag)
 
 
 @given(st.integers(-1, 1 << 63), st.integers(-1, 1 << 63))
 def test_limits_set_by_others_are_no_tag(soft: int, hard: int) -> None:
     if hard == -1 or soft > hard or (hard >= INFINITY and soft != hard):
-        assert process_tags.mark_from(soft, hard) == 0
+        assert process_tags.hash_from(soft, hard) == 0

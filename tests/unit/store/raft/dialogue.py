@@ -80,7 +80,7 @@ def _message(message: Message, numbers: dict[int, int]) -> str:
             return f"{head}heartbeat's answer, round {message.round}"
         case SnapshotChunk():
             end = ", the last" if message.last else ""
-            return f"{head}snapshot {message.mark.term}/{message.mark.index} piece {message.sequence}{end}"
+            return f"{head}snapshot {message.metadata.term}/{message.metadata.index} piece {message.sequence}{end}"
         case SnapshotResponse():
             done = ", done" if message.done else ", no room" if message.refused else ""
             return f"{head}snapshot at {message.index}: {message.received} pieces{done}"
@@ -266,12 +266,18 @@ class Dialogue:
     def do_snapshot(self, words: list[str], named: dict[str, str]) -> None:
         node = self.group.nodes[int(words[0])]
         node.snapshot(int(words[1]) if len(words) > 1 else 0)
-        self.said.append(f"{words[0]}: snapshot at {node.disk.mark.index}, log from {node.core.first_index}")
+        self.said.append(
+            f"{words[0]}: snapshot at {node.disk.snapshot_metadata.index}, log from {node.core.first_index}"
+        )
 
     def do_log(self, words: list[str], named: dict[str, str]) -> None:
         disk = self.group.nodes[int(words[0])].disk
-        mark = [f"{disk.mark.term}/{disk.mark.index} (snapshot)"] if disk.mark.index else []
-        self.said.extend([*mark, *map(_entry, disk.entries)] or ["empty"])
+        metadata = (
+            [f"{disk.snapshot_metadata.term}/{disk.snapshot_metadata.index} (snapshot)"]
+            if disk.snapshot_metadata.index
+            else []
+        )
+        self.said.extend([*metadata, *map(_entry, disk.entries)] or ["empty"])
 
     def do_status(self, words: list[str], named: dict[str, str]) -> None:
         for number in [int(word) for word in words] or sorted(self.group.nodes):

@@ -18,16 +18,16 @@ from orchestra.store.raft.model import (
     ReadState,
     Ready,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
 )
 from orchestra.store.raft.state import RestoredState
 
 
 @dataclass
 class Disk:
-    """The state on disk. state: the machine at the mark."""
+    """The state on disk. state: the machine at the snapshot."""
 
-    mark: SnapshotMark
+    snapshot_metadata: SnapshotMetadata
     hard_state: HardState = field(default_factory=HardState)
     entries: list[Entry] = field(default_factory=list)
     state: tuple[bytes, ...] = ()
@@ -37,16 +37,18 @@ class Disk:
             self.hard_state = hard_state
         if entries:
             first = entries[0].index
-            assert self.mark.index < first <= self.mark.index + len(self.entries) + 1
-            del self.entries[first - self.mark.index - 1 :]
+            assert (
+                self.snapshot_metadata.index < first <= self.snapshot_metadata.index + len(self.entries) + 1
+            )
+            del self.entries[first - self.snapshot_metadata.index - 1 :]
             self.entries.extend(entries)
 
-    def install(self, mark: SnapshotMark, state: tuple[bytes, ...]) -> None:
-        self.mark, self.state, self.entries = mark, state, []
+    def install(self, metadata: SnapshotMetadata, state: tuple[bytes, ...]) -> None:
+        self.snapshot_metadata, self.state, self.entries = metadata, state, []
 
-    def snapshot(self, mark: SnapshotMark, state: tuple[bytes, ...]) -> None:
-        self.entries = self.entries[mark.index - self.mark.index :]
-        self.mark, self.state = mark, state
+    def snapshot(self, metadata: SnapshotMetadata, state: tuple[bytes, ...]) -> None:
+        self.entries = self.entries[metadata.index - self.snapshot_metadata.index :]
+        self.snapshot_metadata, self.state = metadata, state
 
 
 def pieces_of(state: Sequence[bytes], size: int = 3) -> Iterator[bytes]:
@@ -70,7 +72,9 @@ class Node:
 
     def start(self) -> None:
         disk = self.disk
-        restored = RestoredState(disk.hard_state, disk.mark, list(disk.entries), disk.mark.index)
+        restored = RestoredState(
+            disk.hard_state, disk.snapshot_metadata, list(disk.entries), disk.snapshot_metadata.index
+        )
         self.core = RaftCore(self.settings, restored, random.Random(f"{self.seed}/{self.starts}"))
         self.starts += 1
         self.state = list(disk.state)
@@ -94,7 +98,7 @@ class Node:
             self.chunks.append(chunk)
         if ready.install is not None:
             assert self.chunks[-1].last
-            assert self.chunks[-1].mark == ready.install
+            assert self.chunks[-1].metadata == ready.install
             data = b"\n".join(chunk.data for chunk in self.chunks if chunk.data)
             self.state = data.split(b"\n") if data else []
             self.disk.install(ready.install, tuple(self.state))
@@ -103,12 +107,12 @@ class Node:
         """Takes a snapshot, and drops all but `keep` entries before it."""
         core = self.core
         applied = core.applied
-        if applied <= self.disk.mark.index:
+        if applied <= self.disk.snapshot_metadata.index:
             return
         term = core.term_at(applied)
         assert term is not None
-        mark = SnapshotMark(applied, term, core.configuration_at(applied))
-        self.disk.snapshot(mark, tuple(self.state))
+        metadata = SnapshotMetadata(applied, term, core.configuration_at(applied))
+        self.disk.snapshot(metadata, tuple(self.state))
         core.compact(applied - keep)
 
 
@@ -137,7 +141,7 @@ class Group:
         )
         for number in numbers:
             own = replace(RaftSettings(node=number), **settings)  # type: ignore[arg-type]
-            self.nodes[number] = Node(own, Disk(SnapshotMark(0, 0, first)), self.seed * 1000 + number)
+            self.nodes[number] = Node(own, Disk(SnapshotMetadata(0, 0, first)), self.seed * 1000 + number)
 
     def __getitem__(self, number: int) -> RaftCore:
         return self.nodes[number].core
@@ -164,10 +168,10 @@ class Group:
         node.reads.extend(ready.reads)
         node.core.advance(ready)
         for wanting in ready.snapshots_wanted:
-            if not self.offers_snapshots or not node.disk.mark.index:
+            if not self.offers_snapshots or not node.disk.snapshot_metadata.index:
                 node.core.snapshot_failed(wanting)
             else:
-                node.core.offer_snapshot(wanting, node.disk.mark, pieces_of(node.disk.state))
+                node.core.offer_snapshot(wanting, node.disk.snapshot_metadata, pieces_of(node.disk.state))
 
     def send(self, messages: Sequence[Message]) -> None:
         self.network.extend(messages)

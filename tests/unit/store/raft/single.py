@@ -14,7 +14,7 @@ from orchestra.store.raft.model import (
     RaftRole,
     RaftSettings,
     Ready,
-    SnapshotMark,
+    SnapshotMetadata,
     VoteResponse,
 )
 from orchestra.store.raft.state import RestoredState
@@ -45,7 +45,7 @@ def core(
     if term is None:
         term = log[-1].term if log else 0
     first = configuration or Configuration(frozenset(range(1, members + 1)))
-    restored = RestoredState(HardState(term, vote, commit), SnapshotMark(0, 0, first), log, 0)
+    restored = RestoredState(HardState(term, vote, commit), SnapshotMetadata(0, 0, first), log, 0)
     return RaftCore(RaftSettings(node=node, **settings), restored, random.Random(seed))  # type: ignore[arg-type]
 
 

@@ -19,7 +19,7 @@ from orchestra.store.raft.model import (
     ReadRequest,
     ReadResponse,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
     SnapshotResponse,
     TimeoutNow,
     VoteRequest,
@@ -30,7 +30,7 @@ number = st.integers(0, 2**64 - 1)
 members = st.frozensets(number, max_size=4)
 entries = st.builds(Entry, number, number, st.sampled_from(EntryKind), st.binary(max_size=20))
 configurations = st.builds(Configuration, members, members, members, st.binary(max_size=9))
-marks = st.builds(SnapshotMark, number, number, configurations)
+snapshot_metadata = st.builds(SnapshotMetadata, number, number, configurations)
 ends = {"frm": st.just(7), "to": st.just(8), "term": number}
 messages = st.one_of(
     st.builds(
@@ -53,7 +53,7 @@ messages = st.one_of(
     st.builds(
         SnapshotChunk,
         **ends,
-        mark=marks,
+        metadata=snapshot_metadata,
         sequence=number,
         data=st.binary(max_size=9),
         last=st.booleans(),
@@ -82,13 +82,13 @@ def test_messages(message: Message) -> None:
 
 
 @settings(deadline=None)
-@given(entries, configurations, marks, st.builds(HardState, number, number, number))
+@given(entries, configurations, snapshot_metadata, st.builds(HardState, number, number, number))
 def test_records(
-    entry: Entry, configuration: Configuration, mark: SnapshotMark, hard_state: HardState
+    entry: Entry, configuration: Configuration, metadata: SnapshotMetadata, hard_state: HardState
 ) -> None:
     assert encoding.decode_entry(encoding.encode_entry(entry)) == entry
     assert encoding.decode_configuration(encoding.encode_configuration(configuration)) == configuration
-    assert encoding.decode_mark(encoding.encode_mark(mark)) == mark
+    assert encoding.decode_snapshot_metadata(encoding.encode_snapshot_metadata(metadata)) == metadata
     assert encoding.decode_hard_state(encoding.encode_hard_state(hard_state)) == hard_state
 
 

@@ -14,7 +14,7 @@ from orchestra.store.raft.model import (
     HeartbeatResponse,
     RaftSettings,
     ReadState,
-    SnapshotMark,
+    SnapshotMetadata,
 )
 from orchestra.store.raft.state import RestoredState
 from tests.unit.store.raft.single import core, drain, elected, entries, entry, sent, to
@@ -86,7 +86,7 @@ def test_a_stored_commit_index_may_be_ahead_of_the_log() -> None:
 
 
 @pytest.mark.parametrize(
-    ("mark", "log", "applied", "term"),
+    ("snapshot_index", "log", "applied", "term"),
     [
         (5, [entry(1, 7)], 5, 1),
         (5, [entry(1, 6)], 4, 1),
@@ -95,10 +95,13 @@ def test_a_stored_commit_index_may_be_ahead_of_the_log() -> None:
     ],
 )
 def test_an_inconsistent_state_on_disk_is_refused(
-    mark: int, log: list[Entry], applied: int, term: int
+    snapshot_index: int, log: list[Entry], applied: int, term: int
 ) -> None:
     restored = RestoredState(
-        HardState(term, 0, 0), SnapshotMark(mark, 1, Configuration(frozenset({1}))), log, applied
+        HardState(term, 0, 0),
+        SnapshotMetadata(snapshot_index, 1, Configuration(frozenset({1}))),
+        log,
+        applied,
     )
     with pytest.raises(ValueError):
         RaftCore(RaftSettings(node=1), restored, random.Random(1))

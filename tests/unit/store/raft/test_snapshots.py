@@ -12,7 +12,7 @@ from orchestra.store.raft.model import (
     HeartbeatResponse,
     Message,
     SnapshotChunk,
-    SnapshotMark,
+    SnapshotMetadata,
     SnapshotResponse,
 )
 from tests.unit.store.raft.group import Group, three
@@ -22,9 +22,11 @@ THREE = Configuration(frozenset({1, 2, 3}))
 
 
 def piece(
-    index: int, sequence: int, *, last: bool = False, term: int = 3, mark_term: int = 2, stream: int = 1
+    index: int, sequence: int, *, last: bool = False, term: int = 3, snapshot_term: int = 2, stream: int = 1
 ) -> SnapshotChunk:
-    return SnapshotChunk(2, 1, term, SnapshotMark(index, mark_term, THREE), sequence, b"x", last, stream)
+    return SnapshotChunk(
+        2, 1, term, SnapshotMetadata(index, snapshot_term, THREE), sequence, b"x", last, stream
+    )
 
 
 def behind(**settings: object) -> Group:
@@ -126,7 +128,7 @@ def test_a_snapshot_replaces_a_conflicting_log__paper_7() -> None:
     member.step(piece(2, 0, last=True))
     ready = member.ready()
     assert ready is not None
-    assert ready.install == SnapshotMark(2, 2, THREE)
+    assert ready.install == SnapshotMetadata(2, 2, THREE)
     assert [chunk.sequence for chunk in ready.chunks] == [0]
     assert ready.must_sync
     assert ready.send_now == []
@@ -155,7 +157,7 @@ def test_a_log_with_all_entries_of_a_snapshot_stays__paper_7() -> None:
 
 def test_a_snapshot_older_than_the_commit_index_is_not_needed() -> None:
     member = core(entries(1, 1, 1), term=3, commit=3)
-    (answer,) = to(member, piece(2, 0, mark_term=1))
+    (answer,) = to(member, piece(2, 0, snapshot_term=1))
     assert isinstance(answer, SnapshotResponse)
     assert answer.done
     assert member.last_index == 3
@@ -164,7 +166,7 @@ def test_a_snapshot_older_than_the_commit_index_is_not_needed() -> None:
 def test_a_snapshot_without_this_member_is_installed() -> None:
     # A learner added after the snapshot was made.
     member = core(configuration=Configuration(frozenset()), node=9)
-    chunk = SnapshotChunk(2, 9, 3, SnapshotMark(5, 2, THREE), 0, b"x", True, 1)
+    chunk = SnapshotChunk(2, 9, 3, SnapshotMetadata(5, 2, THREE), 0, b"x", True, 1)
     to(member, chunk)
     assert member.configuration == THREE
     assert member.applied == 5
@@ -195,7 +197,7 @@ def test_a_read_error_ends_the_transfer_and_another_snapshot_is_wanted() -> None
         yield b"a"
         raise OSError("gone")
 
-    member.offer_snapshot(3, SnapshotMark(9, 1, THREE), broken())
+    member.offer_snapshot(3, SnapshotMetadata(9, 1, THREE), broken())
     sent(member)
     wanted = []
     for _ in range(12):
@@ -208,7 +210,7 @@ def test_a_read_error_ends_the_transfer_and_another_snapshot_is_wanted() -> None
 
 def test_stale_answers_are_ignored() -> None:
     member = leader_with_one_behind()
-    member.offer_snapshot(3, SnapshotMark(9, 1, THREE), iter([b"a", b"b", b"c"]))
+    member.offer_snapshot(3, SnapshotMetadata(9, 1, THREE), iter([b"a", b"b", b"c"]))
     assert len(sent(member)) == 3
     to(member, SnapshotResponse(3, 1, 2, 9, 2, False, 1))
     before = member.progress()
@@ -221,7 +223,7 @@ def test_stale_answers_are_ignored() -> None:
 
 def test_an_empty_snapshot_is_one_chunk() -> None:
     member = leader_with_one_behind()
-    member.offer_snapshot(3, SnapshotMark(9, 1, THREE), iter([]))
+    member.offer_snapshot(3, SnapshotMetadata(9, 1, THREE), iter([]))
     (chunk,) = sent(member)
     assert isinstance(chunk, SnapshotChunk)
     assert (chunk.sequence, chunk.data, chunk.last) == (0, b"", True)

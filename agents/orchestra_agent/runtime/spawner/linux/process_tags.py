@@ -6,10 +6,10 @@ Linux 2.4.25, which fork and exec pass on, and which any process may lower. So a
 found even after a crash of the spawner.
 
 - The soft limit is the counter.
-- The hard limit is the "node mark", a 31-bit hash of the node tag. The full node tag may not fit in a limit.
+- The hard limit is `node_hash`, a 31-bit hash of the node tag. The full node tag may not fit in a limit.
 
-The hash cannot be reversed, so a tag cannot be read back from a process. Processes are compared by their
-"mark" instead, which is `node_mark << COUNTER_BITS | counter`.
+The hash cannot be reversed, so a tag cannot be read back from a process. Processes are compared by the
+hash of their tag instead, which is `node_hash << COUNTER_BITS | counter`.
 
 Source: getrlimit(2), RLIMIT_LOCKS; the kernel's asm/resource.h, RLIM_INFINITY.
 """
@@ -26,13 +26,13 @@ RLIMIT_LOCKS = 10
 COUNTER_BITS = 22
 _COUNTER_RANGE = 1 << COUNTER_BITS
 _NODE_TAG_BITS = 40
-# The number of node marks. They lie above every counter, because a hard limit cannot be below the soft one,
+# The number of node hashes. They lie above every counter, because a hard limit cannot be below the soft one,
 # and below 2^31 - 1, which some 32-bit kernels take for `unlimited`.
-_NODE_MARK_COUNT = (1 << 31) - 2 - _COUNTER_RANGE
+_NODE_HASH_COUNT = (1 << 31) - 2 - _COUNTER_RANGE
 
 
 def new_node_tag() -> int:
-    """Returns a random node tag whose node mark can be set without raising this process's hard limit."""
+    """Returns a random node tag whose node hash can be set without raising this process's hard limit."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
     top = 1 << _NODE_TAG_BITS
     if hard != resource.RLIM_INFINITY:
@@ -40,27 +40,27 @@ def new_node_tag() -> int:
     return 1 + int.from_bytes(os.urandom(8), "big") % max(1, top - 1)
 
 
-def _node_mark(node_tag: int) -> int:
-    return _COUNTER_RANGE + node_tag % _NODE_MARK_COUNT
+def _node_hash(node_tag: int) -> int:
+    return _COUNTER_RANGE + node_tag % _NODE_HASH_COUNT
 
 
 def limits_of(tag: int) -> tuple[int, int]:
     """Returns the soft and the hard limit that store a tag."""
-    return tag % _COUNTER_RANGE, _node_mark(tag >> COUNTER_BITS)
+    return tag % _COUNTER_RANGE, _node_hash(tag >> COUNTER_BITS)
 
 
-def mark_of(tag: int) -> int:
-    """Returns the mark that `tagged_processes` reports for a process with this tag."""
-    counter, node_mark = limits_of(tag)
-    return node_mark << COUNTER_BITS | counter
+def hash_of(tag: int) -> int:
+    """Returns the hash that `tagged_processes` reports for a process with this tag."""
+    counter, node_hash = limits_of(tag)
+    return node_hash << COUNTER_BITS | counter
 
 
-def mark_from(soft: int, hard: int) -> int:
-    """Returns the mark of a process with these limits, or 0 for a process without a tag."""
+def hash_from(soft: int, hard: int) -> int:
+    """Returns the hash of a process with these limits, or 0 for a process without a tag."""
     if soft == hard > _COUNTER_RANGE:
         # Orchestra 0.3.0 stored the whole tag in both limits. Its containers may still run after an upgrade.
-        return mark_of(hard)
-    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_MARK_COUNT
+        return hash_of(hard)
+    is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_HASH_COUNT
     return hard << COUNTER_BITS | soft if is_tag else 0
 
 
@@ -70,9 +70,9 @@ def set_tag(tag: int) -> None:
 
 
 def mark_spawner(node_tag: int) -> None:
-    """Identifies this process as the node's spawner, by putting the node mark in its soft limit only."""
+    """Identifies this process as the node's spawner, by putting the node hash in its soft limit only."""
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
-    resource.setrlimit(RLIMIT_LOCKS, (_node_mark(node_tag), hard))
+    resource.setrlimit(RLIMIT_LOCKS, (_node_hash(node_tag), hard))
 
 
 def tag_as_relay(is_relay: bool) -> None:
@@ -90,13 +90,13 @@ def tag_as_relay(is_relay: bool) -> None:
 
 def spawners(node_tag: int) -> list[int]:
     """Returns the pids of the node's spawner, and of its forked children that have yet to call `set_tag`."""
-    node_mark = _node_mark(node_tag)
+    node_hash = _node_hash(node_tag)
     pids = []
     for name in os.listdir("/proc"):
         if name.isdigit():
             pid = int(name)
             soft, hard = _limits(pid)
-            if soft == node_mark and hard != node_mark and _is_alive(pid):
+            if soft == node_hash and hard != node_hash and _is_alive(pid):
                 pids.append(pid)
     return pids
 
@@ -131,25 +131,25 @@ def _is_alive(pid: int) -> bool:
 
 
 def tagged_processes() -> Iterator[tuple[int, int]]:
-    """Yields (pid, mark) of every running process that has a tag."""
+    """Yields (pid, hash) of every running process that has a tag."""
     for name in os.listdir("/proc"):
         if name.isdigit():
             pid = int(name)
-            mark = mark_from(*_limits(pid))
-            if mark and _is_alive(pid):
-                yield pid, mark
+            tag_hash = hash_from(*_limits(pid))
+            if tag_hash and _is_alive(pid):
+                yield pid, tag_hash
 
 
 def members(tag: int) -> list[int]:
     """Returns the pids of the running processes of one container."""
-    wanted = mark_of(tag)
-    return [pid for pid, mark in tagged_processes() if mark == wanted]
+    wanted = hash_of(tag)
+    return [pid for pid, tag_hash in tagged_processes() if tag_hash == wanted]
 
 
 def leftovers(node_tag: int) -> list[int]:
     """Returns the pids of the running processes of all containers of one node."""
-    node_mark = _node_mark(node_tag)
-    return [pid for pid, mark in tagged_processes() if mark >> COUNTER_BITS == node_mark]
+    node_hash = _node_hash(node_tag)
+    return [pid for pid, tag_hash in tagged_processes() if tag_hash >> COUNTER_BITS == node_hash]
 
 
 def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
@@ -163,9 +163,9 @@ def kill(pid: int, tag: int, signal_number: int = signal.SIGKILL) -> None:
         return
     try:
         soft, hard = _limits(pid)
-        mark = mark_from(soft, hard)
-        # For a node tag, look for the node mark in a container's mark, and in the spawner's soft limit.
-        if mark == mark_of(tag) or _node_mark(tag) in (mark >> COUNTER_BITS, soft):
+        tag_hash = hash_from(soft, hard)
+        # For a node tag, look for the node hash in a container's hash, and in the spawner's soft limit.
+        if tag_hash == hash_of(tag) or _node_hash(tag) in (tag_hash >> COUNTER_BITS, soft):
             syscalls.pidfd_send_signal(fd, signal_number)
     except OSError:
         pass

@@ -23,13 +23,13 @@ def usage_of(processes: Iterable[SpawnedProcess], cgroups: Cgroups, *, pods_only
         if not pods_only:
             groups |= {process.id: process.group for process in running}
         return {name: list(cgroups.usage(group)) for name, group in groups.items()}
-    containers = {process_tags.mark_of(process.tag): process.id for process in running}
+    containers = {process_tags.hash_of(process.tag): process.id for process in running}
     usage: dict[str, Usage] = {name: [0, 0, 0] for name in containers.values()}
     # Pause processes are not counted.
     pause_pids = {process.pause_pid for process in running}
-    for pid, mark in process_tags.tagged_processes():
-        if mark in containers and pid not in pause_pids:
-            total = usage[containers[mark]]
+    for pid, tag_hash in process_tags.tagged_processes():
+        if tag_hash in containers and pid not in pause_pids:
+            total = usage[containers[tag_hash]]
             for index, value in enumerate(process_tags.usage(pid)):
                 total[index] += value
     return usage

@@ -414,11 +414,11 @@ class ProcessSupervisor(StatePart):
         limited = [each for each in running if each.pod in groups or each.group in groups]
         if cgroups.version:  # It is 0 on a node without cgroups.
             return {each: cgroups.processes(each.group) for each in limited}
-        # Scan all processes only once. The scan yields a hash of each tag, which `mark_of` computes too.
+        # Scan all processes only once. The scan yields a hash of each tag, which `hash_of` computes too.
         pids_by_tag_hash: dict[int, list[int]] = {}
         for pid, tag_hash in process_tags.tagged_processes():
             pids_by_tag_hash.setdefault(tag_hash, []).append(pid)
-        return {each: pids_by_tag_hash.get(process_tags.mark_of(each.tag), []) for each in limited}
+        return {each: pids_by_tag_hash.get(process_tags.hash_of(each.tag), []) for each in limited}
 
     # -- kills -----------------------------------------------------------------------------------
 

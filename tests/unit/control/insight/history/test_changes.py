@@ -49,7 +49,7 @@ async def test_only_what_a_caller_has_really_changed_is_told_also_after_a_time_w
         web.spec.replicas = 4
         await objects.update(web)
         await objects.delete(DEPLOYMENT, "default", "web")
-    assert [(mark.reason, mark.subject.name, *mark.fields) for mark in told] == [
+    assert [(entry.reason, entry.subject.name, *entry.fields) for entry in told] == [
         ("Created", "web"),
         ("Changed", "web", "spec.replicas: 1 → 4"),
         ("Deleted", "web"),

@@ -29,7 +29,7 @@ def two_hours():
     for time in range(BEGINS, SAVED + 1, 120):
         for subject in SUBJECTS:
             history.series.add(subject, pack(UsageSample(time, 1, 1 << 20)))
-        history.mark(pb.Mark(id=str(time), time=time, type=pb.Mark.CHANGE, revision=7))
+        history.add_entry(pb.Mark(id=str(time), time=time, type=pb.Mark.CHANGE, revision=7))
     history.add_gaps([pb.HistoryGap(since=BEGINS + 10, until=BEGINS + 20)])
     return history
 
@@ -50,7 +50,7 @@ def sample_times(history):
     return [sample.time for sample in unpack(history.series.get(CLUSTER).between(0))]
 
 
-def mark_times(history):
+def entry_times(history):
     return [pb.Mark.FromString(each).time for each in history.timeline.after(0)]
 
 
@@ -66,7 +66,7 @@ def test_everything_comes_back_from_a_private_file(path):
 
 def test_what_has_expired_meanwhile_is_dropped(path):
     history = read_history(path, STORE, SAVED + KEPT_SECONDS - 120)
-    assert sample_times(history) == mark_times(history) == [SAVED - 120, SAVED]
+    assert sample_times(history) == entry_times(history) == [SAVED - 120, SAVED]
     assert history.series.get(CLUSTER).downsampled == 0
     assert history.gaps == []
 
@@ -76,7 +76,7 @@ def test_a_clock_that_has_gone_back_drops_the_future_and_takes_new_samples(path)
     history.resume(SAVED - 200)
     history.series.add(CLUSTER, pack(UsageSample(SAVED - 190)))
     assert sample_times(history)[-2:] == [SAVED - 240, SAVED - 190]
-    assert mark_times(history)[-1] == SAVED - 240
+    assert entry_times(history)[-1] == SAVED - 240
     assert gaps(history) == gaps(two_hours())
     assert contents(read_history(path, STORE, 1000)) == contents(ClusterHistory(1000))
 
@@ -113,11 +113,11 @@ def test_a_file_whose_blocks_never_reached_the_disk_is_refused(path):
 
 
 @pytest.mark.parametrize(("deadline", "free_bytes"), [(0, 1 << 30), (math.inf, 1000)])
-def test_without_time_or_space_the_marks_are_still_saved(path, monkeypatch, deadline, free_bytes):
+def test_without_time_or_space_the_entries_are_still_saved(path, monkeypatch, deadline, free_bytes):
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free_bytes))
     assert write_history(path, two_hours(), STORE, SAVED, deadline) == len(SUBJECTS)
     history = read_history(path, STORE, SAVED)
-    assert mark_times(history) == mark_times(two_hours())
+    assert entry_times(history) == entry_times(two_hours())
     assert history.series.by_importance() == []
 
 

@@ -93,7 +93,7 @@ def test_a_full_shelf_replaces_only_series_that_have_ended(monkeypatch):
     assert shelf.subjects(with_pods=True) == []
 
 
-def mark(id_, time, type_=pb.Mark.EVENT, **fields):
+def entry(id_, time, type_=pb.Mark.EVENT, **fields):
     return pb.Mark(id=str(id_), time=time, type=type_, **fields)
 
 
@@ -101,27 +101,27 @@ def ids(encoded):
     return [pb.Mark.FromString(each).id for each in encoded]
 
 
-def test_floods_of_events_and_of_a_programs_changes_leave_the_other_marks():
-    marks = Timeline()
-    marks.add(mark("ada", 1, pb.Mark.CHANGE, user="ada"))
-    marks.add(mark("leader", 2, pb.Mark.FAILOVER))
+def test_floods_of_events_and_of_a_programs_changes_leave_the_other_entries():
+    entries = Timeline()
+    entries.add(entry("ada", 1, pb.Mark.CHANGE, user="ada"))
+    entries.add(entry("leader", 2, pb.Mark.FAILOVER))
     for number in range(10_000):
-        marks.add(mark(number, 3, warning=True, text="x" * 200))
-        marks.add(mark(number, 3, pb.Mark.CHANGE, user="system:serviceaccount:default:operator"))
-        marks.add(mark(number, 3, pb.Mark.FAILOVER, subject=pb.Ref(kind="Node", name="n1")))
-    assert ids(marks.between(0, 2)) == ["leader", "ada"]
-    assert sum(map(len, marks.after(0))) < 3 * timeline.RING_BYTES
+        entries.add(entry(number, 3, warning=True, text="x" * 200))
+        entries.add(entry(number, 3, pb.Mark.CHANGE, user="system:serviceaccount:default:operator"))
+        entries.add(entry(number, 3, pb.Mark.FAILOVER, subject=pb.Ref(kind="Node", name="n1")))
+    assert ids(entries.between(0, 2)) == ["leader", "ada"]
+    assert sum(map(len, entries.after(0))) < 3 * timeline.RING_BYTES
 
 
-def test_an_event_that_repeats_replaces_its_mark_and_a_copy_of_an_older_one_does_not():
-    marks = Timeline()
-    marks.add(mark("e", 1, count=1))
-    seen = marks.serial
-    marks.add(mark("e", 5, count=2))
-    marks.add(mark("e", 1, count=1))
-    assert [pb.Mark.FromString(each).count for each in marks.after(seen)] == [2]
-    marks.expire(6 + DAY)
-    assert marks.after(0) == []
+def test_an_event_that_repeats_replaces_its_entry_and_a_copy_of_an_older_one_does_not():
+    entries = Timeline()
+    entries.add(entry("e", 1, count=1))
+    seen = entries.serial
+    entries.add(entry("e", 5, count=2))
+    entries.add(entry("e", 1, count=1))
+    assert [pb.Mark.FromString(each).count for each in entries.after(seen)] == [2]
+    entries.expire(6 + DAY)
+    assert entries.after(0) == []
 
 
 def test_a_merged_sample_that_may_hold_an_earlier_time_is_passed_over():

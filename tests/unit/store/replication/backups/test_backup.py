@@ -24,7 +24,7 @@ from orchestra.store.persistence.errors import (
     WrongIdentity,
 )
 from orchestra.store.persistence.identity import MemberIdentity
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.backups.backup import (
     backup_parts,
     check_backup,
@@ -58,9 +58,11 @@ def machine() -> KvStateMachine:
 
 @pytest.fixture
 def saved(tmp_path: Path, machine: KvStateMachine) -> Path:
-    mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset((9, 10)), context=b"old names"))
+    metadata = SnapshotMetadata(
+        machine.applied_index, 5, Configuration(frozenset((9, 10)), context=b"old names")
+    )
     file = tmp_path / "store.backup"
-    info = write_backup(backup_parts(SAVED_BY, mark, snapshot(machine)), file)
+    info = write_backup(backup_parts(SAVED_BY, metadata, snapshot(machine)), file)
     assert [path.name for path in tmp_path.iterdir()] == [file.name]
     assert info == check_backup(file)
     return file
@@ -76,11 +78,11 @@ def test_check_backup_describes_its_content(saved: Path, machine: KvStateMachine
 
 def test_a_snapshot_of_a_data_directory_is_a_backup(tmp_path: Path, machine: KvStateMachine) -> None:
     directory = DataDirectory.open(SystemDisk(), tmp_path / "m1", "m1", SEGMENT_BYTES)
-    mark = SnapshotMark(machine.applied_index, 5, directory.mark.configuration)
-    writer = directory.begin_snapshot(mark)
+    metadata = SnapshotMetadata(machine.applied_index, 5, directory.snapshot_metadata.configuration)
+    writer = directory.begin_snapshot(metadata)
     for chunk in snapshot(machine):
         writer.write(chunk)
-    directory.install(writer, mark, None)
+    directory.install(writer, metadata, None)
     assert check_backup(directory.snapshots.path(23)).hash == state_hash(machine)
     directory.close()
 
@@ -89,7 +91,7 @@ def test_three_members_are_restored_from_one_file(
     tmp_path: Path, saved: Path, machine: KvStateMachine
 ) -> None:
     info = check_backup(saved)
-    marks = []
+    snapshot_metadata = []
     for name in MEMBERS:
         bootstrap = several_members(MEMBERS, name, token=info.hash)
         path = tmp_path / name
@@ -103,14 +105,17 @@ def test_three_members_are_restored_from_one_file(
         assert directory.machine.range(Range(b"k1", revision=4)).kvs
         assert (directory.hard_state, directory.entries) == (HardState(5, 0, 23), [])
         assert directory.identity.member_id == f"{bootstrap.member_id:016x}"
-        marks.append(directory.mark)
+        snapshot_metadata.append(directory.snapshot_metadata)
         following = Entry(6, 24, EntryKind.NORMAL, b"")
         directory.journal.append(HardState(6, 1, 23), [following])
         directory.close()
         directory = DataDirectory.open(SystemDisk(), path, name, SEGMENT_BYTES)
         assert (directory.hard_state, directory.entries) == (HardState(6, 1, 23), [following])
         directory.close()
-    assert marks == [SnapshotMark(23, 5, several_members(MEMBERS, "m1", token=info.hash).configuration)] * 3
+    assert (
+        snapshot_metadata
+        == [SnapshotMetadata(23, 5, several_members(MEMBERS, "m1", token=info.hash).configuration)] * 3
+    )
 
 
 def test_a_restore_into_a_directory_with_files_is_refused(tmp_path: Path, saved: Path) -> None:
@@ -195,15 +200,15 @@ def test_a_log_file_is_refused_as_a_backup(tmp_path: Path) -> None:
 
 def test_a_backup_whose_header_does_not_match_is_refused(tmp_path: Path, machine: KvStateMachine) -> None:
     file = tmp_path / "store.backup"
-    mark = SnapshotMark(99, 5, Configuration(frozenset()))
+    metadata = SnapshotMetadata(99, 5, Configuration(frozenset()))
     with pytest.raises(Damaged, match="its header says entry 99, and its content 23"):
-        write_backup(backup_parts(SAVED_BY, mark, snapshot(machine)), file)
+        write_backup(backup_parts(SAVED_BY, metadata, snapshot(machine)), file)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_an_interrupted_backup_leaves_no_file(tmp_path: Path, machine: KvStateMachine) -> None:
-    mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
-    parts = list(backup_parts(SAVED_BY, mark, snapshot(machine)))
+    metadata = SnapshotMetadata(machine.applied_index, 5, Configuration(frozenset()))
+    parts = list(backup_parts(SAVED_BY, metadata, snapshot(machine)))
 
     def breaking() -> Iterator[bytes]:
         yield parts[0]
@@ -272,20 +277,20 @@ def test_in_use(tmp_path: Path) -> None:
 
 
 def test_a_backup_that_cannot_be_renamed_leaves_no_file(tmp_path: Path, machine: KvStateMachine) -> None:
-    mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
+    metadata = SnapshotMetadata(machine.applied_index, 5, Configuration(frozenset()))
     (tmp_path / "store.backup").mkdir()
     with pytest.raises(DiskFailed):
-        write_backup(backup_parts(SAVED_BY, mark, snapshot(machine)), tmp_path / "store.backup")
+        write_backup(backup_parts(SAVED_BY, metadata, snapshot(machine)), tmp_path / "store.backup")
     assert [path.name for path in tmp_path.iterdir()] == ["store.backup"]
 
 
 def test_a_power_failure_during_a_restore_is_detected(machine: KvStateMachine) -> None:
-    mark = SnapshotMark(machine.applied_index, 5, Configuration(frozenset()))
+    metadata = SnapshotMetadata(machine.applied_index, 5, Configuration(frozenset()))
     file, path = Path("/backups/store.backup"), Path("/data")
     outcomes = set()
     for operations in range(40):
         disk = CrashingDisk(random.Random(operations))
-        write_backup(backup_parts(SAVED_BY, mark, snapshot(machine)), file, disk)
+        write_backup(backup_parts(SAVED_BY, metadata, snapshot(machine)), file, disk)
         disk.operations_left = operations
         is_done = False
         with suppress(Crash):
@@ -297,8 +302,8 @@ def test_a_power_failure_during_a_restore_is_detected(machine: KvStateMachine) -
         except StorageError as error:
             outcomes.add((is_done, str(error)))
             continue
-        outcomes.add((is_done, f"at {directory.mark.index}"))
-        expected = machine if directory.mark.index else KvStateMachine()
+        outcomes.add((is_done, f"at {directory.snapshot_metadata.index}"))
+        expected = machine if directory.snapshot_metadata.index else KvStateMachine()
         assert state_hash(directory.machine) == state_hash(expected)
     refused = "/data: restoring a backup into it did not finish; remove it and restore again"
     assert outcomes == {(False, "at 0"), (False, refused), (False, "at 23"), (True, "at 23")}

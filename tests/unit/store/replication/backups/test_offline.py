@@ -20,7 +20,7 @@ from orchestra.store.persistence.errors import (
     WrongIdentity,
 )
 from orchestra.store.raft.encoding import encode_configuration
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.backups.backup import check_backup, restore_backup
 from orchestra.store.replication.backups.offline import save_offline
 from orchestra.store.replication.requests.proposals import pack_entry_header
@@ -49,11 +49,11 @@ def reached(index: int) -> KvStateMachine:
 
 
 def keep(directory: DataDirectory, index: int) -> None:
-    mark = SnapshotMark(index, 1, CONFIGURATION)
-    writer = directory.begin_snapshot(mark)
+    metadata = SnapshotMetadata(index, 1, CONFIGURATION)
+    writer = directory.begin_snapshot(metadata)
     for chunk in snapshot(reached(index)):
         writer.write(chunk)
-    directory.commit_snapshot(writer, mark)
+    directory.commit_snapshot(writer, metadata)
 
 
 def picture(path: Path) -> dict[str, tuple[bytes, int]]:

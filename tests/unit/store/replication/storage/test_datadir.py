@@ -13,7 +13,7 @@ from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, WrongIdentity
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory
 from tests.unit.store.persistence.disks import FaultyDisk
@@ -40,18 +40,18 @@ def entries(first: int, count: int, term: int = 1) -> list[Entry]:
     ]
 
 
-def mark(index: int, term: int = 1) -> SnapshotMark:
-    return SnapshotMark(index, term, CONFIGURATION)
+def metadata(index: int, term: int = 1) -> SnapshotMetadata:
+    return SnapshotMetadata(index, term, CONFIGURATION)
 
 
 def keep(directory: DataDirectory, index: int) -> None:
-    writer = directory.begin_snapshot(mark(index))
+    writer = directory.begin_snapshot(metadata(index))
     for chunk in snapshot(reached(index)):
         writer.write(chunk)
-    directory.commit_snapshot(writer, mark(index))
+    directory.commit_snapshot(writer, metadata(index))
 
 
-def install(directory: DataDirectory, at: SnapshotMark, machine: KvStateMachine) -> KvStateMachine:
+def install(directory: DataDirectory, at: SnapshotMetadata, machine: KvStateMachine) -> KvStateMachine:
     writer = directory.begin_snapshot(at)
     for chunk in snapshot(machine):
         writer.write(chunk)
@@ -61,7 +61,7 @@ def install(directory: DataDirectory, at: SnapshotMark, machine: KvStateMachine)
 def test_a_new_directory_keeps_the_identity_of_its_bootstrap(tmp_path: Path) -> None:
     for _ in range(2):
         directory = opened(tmp_path)
-        assert directory.mark == SnapshotMark(0, 0, CONFIGURATION)
+        assert directory.snapshot_metadata == SnapshotMetadata(0, 0, CONFIGURATION)
         assert (directory.hard_state, directory.entries) == (HardState(), [])
         assert directory.identity.cluster_id == BOOTSTRAP.cluster_id
         assert directory.identity.member_id == "0000000000000007"
@@ -103,7 +103,7 @@ def test_a_directory_opens_with_any_good_snapshot_and_its_log(tmp_path: Path) ->
     directory.close()
     segments = len(list((tmp_path / "wal").iterdir()))
     directory = opened(tmp_path)
-    assert (directory.mark, directory.entries) == (mark(100), [])
+    assert (directory.snapshot_metadata, directory.entries) == (metadata(100), [])
     assert directory.hard_state == HardState(1, 7, 100)
     assert directory.snapshot_bytes > 0
     directory.close()
@@ -111,7 +111,7 @@ def test_a_directory_opens_with_any_good_snapshot_and_its_log(tmp_path: Path) ->
     newest = directory.snapshots.path(100)
     newest.write_bytes(newest.read_bytes()[:-1])
     directory = opened(tmp_path)
-    assert (directory.mark, directory.entries) == (mark(80), entries(81, 20))
+    assert (directory.snapshot_metadata, directory.entries) == (metadata(80), entries(81, 20))
     directory.close()
     assert len(list((tmp_path / "wal").iterdir())) == segments
     directory.snapshots.path(80).unlink()
@@ -122,13 +122,13 @@ def test_a_directory_opens_with_any_good_snapshot_and_its_log(tmp_path: Path) ->
 def test_a_snapshot_from_the_leader_replaces_state_and_log(tmp_path: Path) -> None:
     directory = opened(tmp_path)
     directory.journal.append(HardState(1, 7, 3), entries(1, 9))
-    machine = install(directory, mark(50, term=4), reached(50))
+    machine = install(directory, metadata(50, term=4), reached(50))
     assert state_hash(machine) == state_hash(reached(50))
     assert list(directory.snapshots.chunks(50))[1:] == list(snapshot(reached(50)))
     directory.journal.append(None, entries(51, 2, term=4))
     directory.close()
     directory = opened(tmp_path)
-    assert (directory.mark, directory.entries) == (mark(50, term=4), entries(51, 2, term=4))
+    assert (directory.snapshot_metadata, directory.entries) == (metadata(50, term=4), entries(51, 2, term=4))
     assert directory.hard_state == HardState(4, 0, 50)
     directory.close()
 
@@ -137,11 +137,11 @@ def test_a_damaged_snapshot_from_the_leader_changes_nothing(tmp_path: Path) -> N
     directory = opened(tmp_path)
     directory.journal.append(HardState(1, 7, 3), entries(1, 9))
     with pytest.raises(Damaged, match="its header says entry 50, and its content 49"):
-        install(directory, mark(50), reached(49))
-    writer = directory.begin_snapshot(mark(50))
+        install(directory, metadata(50), reached(49))
+    writer = directory.begin_snapshot(metadata(50))
     writer.write(b"\xff\xff\xff")
     with pytest.raises(Damaged, match="it has no readable store"):
-        directory.install(writer, mark(50), None)
+        directory.install(writer, metadata(50), None)
     assert list((tmp_path / "snapshots").iterdir()) == []
     directory.close()
     directory = opened(tmp_path)
@@ -157,15 +157,15 @@ def test_a_full_disk_during_install_leaves_state_and_log(tmp_path: Path, only: s
     disk.only, disk.write_error = only, OSError(errno.ENOSPC, "No space left on device")
     for _ in range(2):
         with pytest.raises(DiskFull):
-            install(directory, mark(50, term=4), reached(50))
-    assert (directory.mark.index, directory.journal.last_index) == (0, 9)
+            install(directory, metadata(50, term=4), reached(50))
+    assert (directory.snapshot_metadata.index, directory.journal.last_index) == (0, 9)
     assert list((tmp_path / "snapshots").iterdir()) == []
     disk.write_error = None
     directory.journal.append(HardState(2, 7, 3), entries(10, 1, term=2))
-    install(directory, mark(50, term=4), reached(50))
+    install(directory, metadata(50, term=4), reached(50))
     directory.close()
     directory = opened(tmp_path)
-    assert (directory.mark, directory.entries) == (mark(50, term=4), [])
+    assert (directory.snapshot_metadata, directory.entries) == (metadata(50, term=4), [])
     directory.close()
 
 
@@ -176,24 +176,24 @@ def test_a_failed_disk_during_install_changes_nothing_or_ends_the_journal(tmp_pa
     for only in ("snapshot", "wal"):
         disk.only, disk.sync_error = only, OSError(errno.EIO, "Input/output error")
         with pytest.raises(DiskFailed):
-            install(directory, mark(50, term=4), reached(50))
+            install(directory, metadata(50, term=4), reached(50))
     disk.sync_error = None
     with pytest.raises(DiskFailed):
         directory.journal.append(HardState(2, 7, 3), ())
     directory.close()
     directory = opened(tmp_path)
-    assert directory.mark == mark(50, term=4)
+    assert directory.snapshot_metadata == metadata(50, term=4)
     directory.close()
 
 
 def test_an_own_snapshot_older_than_the_leaders_is_discarded(tmp_path: Path) -> None:
     directory = opened(tmp_path)
     directory.journal.append(HardState(1, 7, 9), entries(1, 9))
-    writer = directory.begin_snapshot(mark(9))
+    writer = directory.begin_snapshot(metadata(9))
     for chunk in snapshot(reached(9)):
         writer.write(chunk)
-    install(directory, mark(50), reached(50))
-    assert directory.commit_snapshot(writer, mark(9)) is None
+    install(directory, metadata(50), reached(50))
+    assert directory.commit_snapshot(writer, metadata(9)) is None
     assert directory.snapshots.indices() == [50]
     directory.close()
 
@@ -202,7 +202,7 @@ def test_a_missing_snapshot_that_the_log_needs_is_refused(tmp_path: Path) -> Non
     directory = opened(tmp_path)
     directory.journal.append(HardState(1, 7, 9), entries(1, 9))
     keep(directory, 9)
-    install(directory, mark(50), reached(50))
+    install(directory, metadata(50), reached(50))
     directory.close()
     directory.snapshots.path(50).unlink()
     with pytest.raises(Damaged, match="the newest that can be used is at 9 of term 1"):
@@ -214,7 +214,7 @@ def test_a_snapshot_with_empty_chunks_is_installed_and_opened(tmp_path: Path) ->
     machine = reached(9000)
     assert b"" in list(snapshot(machine))
     directory = opened(tmp_path)
-    install(directory, mark(9000), machine)
+    install(directory, metadata(9000), machine)
     directory.close()
     directory = opened(tmp_path)
     directory.close()

@@ -16,7 +16,7 @@ from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.mvcc.snapshot import snapshot, state_hash
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
@@ -71,14 +71,14 @@ class World:
     def open(self) -> DataDirectory:
         """Opens the directory and checks it."""
         directory = DataDirectory.open(self.disk, DIRECTORY, "m1", 8000, BOOTSTRAP)
-        mark, found = directory.mark, directory.hard_state
-        assert mark.configuration == CONFIGURATION
-        assert mark.term == (self.truth[mark.index - 1].term if mark.index else 0)
-        expected = applied(KvStateMachine(), self.truth[: mark.index])
+        metadata, found = directory.snapshot_metadata, directory.hard_state
+        assert metadata.configuration == CONFIGURATION
+        assert metadata.term == (self.truth[metadata.index - 1].term if metadata.index else 0)
+        expected = applied(KvStateMachine(), self.truth[: metadata.index])
         assert state_hash(directory.machine) == state_hash(expected)
-        log = (*self.truth[: mark.index], *directory.entries)
+        log = (*self.truth[: metadata.index], *directory.entries)
         assert any(
-            log == each and found == replace(hard_state, commit=max(hard_state.commit, mark.index))
+            log == each and found == replace(hard_state, commit=max(hard_state.commit, metadata.index))
             for hard_state, each in self.possible
         )
         assert log[: found.commit] == self.truth[: found.commit]
@@ -87,7 +87,7 @@ class World:
         assert log[: self.commit] == self.truth[: self.commit]
         self.commit = found.commit
         self.known(found, log)
-        applied(directory.machine, log[mark.index : self.commit])
+        applied(directory.machine, log[metadata.index : self.commit])
         return directory
 
     def known(self, hard_state: HardState, log: Log) -> None:
@@ -144,8 +144,8 @@ class World:
         self.commit, self.hard_state = wanted.commit, wanted
         self.possible += [(wanted, self.log)]
 
-    def mark(self, index: int) -> SnapshotMark:
-        return SnapshotMark(index, self.truth[index - 1].term, CONFIGURATION)
+    def snapshot_metadata(self, index: int) -> SnapshotMetadata:
+        return SnapshotMetadata(index, self.truth[index - 1].term, CONFIGURATION)
 
     def take_snapshot(self, directory: DataDirectory) -> None:
         index = directory.machine.applied_index
@@ -154,33 +154,33 @@ class World:
         self.fill(directory, index, iter(snapshot(directory.machine)))
 
     def fill(self, directory: DataDirectory, index: int, chunks: Iterator[bytes]) -> None:
-        writer = directory.begin_snapshot(self.mark(index))
+        writer = directory.begin_snapshot(self.snapshot_metadata(index))
         for chunk in chunks:
             writer.write(chunk)
-        directory.commit_snapshot(writer, self.mark(index))
+        directory.commit_snapshot(writer, self.snapshot_metadata(index))
 
     def install(self, directory: DataDirectory) -> None:
         """Installs a snapshot from the leader."""
         rng = self.rng
         index = self.commit + rng.randint(1, 30)
         self.grown(index)
-        mark = self.mark(index)
+        metadata = self.snapshot_metadata(index)
         machine = applied(KvStateMachine(), self.truth[:index])
-        wanted = HardState(max(self.hard_state.term, mark.term), self.hard_state.vote, index)
+        wanted = HardState(max(self.hard_state.term, metadata.term), self.hard_state.vote, index)
         if wanted.term > self.hard_state.term:
             wanted = replace(wanted, vote=0)
         early = replace(wanted, commit=self.hard_state.commit)
-        follows = len(self.log) >= index and self.log[index - 1].term == mark.term
+        follows = len(self.log) >= index and self.log[index - 1].term == metadata.term
         kept = self.log if follows else self.truth[:index]
         for hard_state, _ in [*self.possible, (early, ())]:
-            in_term = hard_state if hard_state.term >= mark.term else HardState(mark.term)
+            in_term = hard_state if hard_state.term >= metadata.term else HardState(metadata.term)
             self.possible += [(hard_state, self.log), (in_term, kept)]
             self.possible += [(replace(each, commit=index), kept) for each in (in_term, wanted)]
         self.possible += [(wanted, self.truth[:index])]
-        writer = directory.begin_snapshot(mark)
+        writer = directory.begin_snapshot(metadata)
         for chunk in snapshot(machine):
             writer.write(chunk)
-        directory.machine = directory.install(writer, mark, wanted)
+        directory.machine = directory.install(writer, metadata, wanted)
         assert state_hash(directory.machine) == state_hash(machine)
         self.known(wanted, self.truth[:index])
         self.commit = index

@@ -13,14 +13,14 @@ from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, St
 from orchestra.store.persistence.identity import MemberIdentity
 from orchestra.store.persistence.records import HEADER_BYTES, RecordReader, encode_records
 from orchestra.store.persistence.wal import SUMMARY
-from orchestra.store.raft.encoding import encode_entry, encode_hard_state, encode_mark
-from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMark
+from orchestra.store.raft.encoding import encode_entry, encode_hard_state, encode_snapshot_metadata
+from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.journal import ENTRY, HARD_STATE, INSTALLED, Journal
 from tests.unit.store.persistence.disks import FaultyDisk
 
 OURS = MemberIdentity("11" * 16, "22" * 8, "m1")
 CONFIGURATION = Configuration(frozenset((1, 2)), frozenset((1,)), frozenset((3,)), b"names")
-BEGINNING = SnapshotMark(0, 0, CONFIGURATION)
+BEGINNING = SnapshotMetadata(0, 0, CONFIGURATION)
 NO_SPACE = OSError(errno.ENOSPC, "No space left on device")
 
 
@@ -31,8 +31,8 @@ def entries(first: int, count: int, term: int = 1, size: int = 20) -> list[Entry
     ]
 
 
-def mark(index: int, term: int = 1) -> SnapshotMark:
-    return SnapshotMark(index, term, CONFIGURATION)
+def metadata(index: int, term: int = 1) -> SnapshotMetadata:
+    return SnapshotMetadata(index, term, CONFIGURATION)
 
 
 def created(path: Path, segment_bytes: int = 1 << 20, disk: Disk | None = None) -> Journal:
@@ -41,13 +41,13 @@ def created(path: Path, segment_bytes: int = 1 << 20, disk: Disk | None = None) 
     return journal
 
 
-def opened(path: Path, snapshot: SnapshotMark = BEGINNING) -> tuple[Journal, HardState, list[Entry]]:
+def opened(path: Path, snapshot: SnapshotMetadata = BEGINNING) -> tuple[Journal, HardState, list[Entry]]:
     journal = Journal(FaultyDisk(), path, OURS)
     found = journal.open(snapshot)
     return journal, journal.hard_state, found
 
 
-def content(path: Path, snapshot: SnapshotMark = BEGINNING) -> tuple[HardState, list[Entry]]:
+def content(path: Path, snapshot: SnapshotMetadata = BEGINNING) -> tuple[HardState, list[Entry]]:
     journal, hard_state, found = opened(path, snapshot)
     journal.close()
     return hard_state, found
@@ -60,8 +60,8 @@ def test_appended_entries_are_read_back(tmp_path: Path) -> None:
     journal.append(HardState(2, 8, 4), ())
     journal.close()
     assert content(tmp_path) == (HardState(2, 8, 4), entries(1, 5))
-    assert content(tmp_path, mark(2)) == (HardState(2, 8, 4), entries(3, 3))
-    assert content(tmp_path, mark(5)) == (HardState(2, 8, 5), [])
+    assert content(tmp_path, metadata(2)) == (HardState(2, 8, 4), entries(3, 3))
+    assert content(tmp_path, metadata(5)) == (HardState(2, 8, 5), [])
 
 
 def test_entries_replace_later_ones(tmp_path: Path) -> None:
@@ -110,11 +110,11 @@ def test_a_vote_is_written_at_once(tmp_path: Path) -> None:
 def test_an_installed_snapshot_replaces_the_log(tmp_path: Path) -> None:
     journal = created(tmp_path)
     journal.append(HardState(2, 1, 2), entries(1, 9, term=2))
-    journal.record_snapshot(mark(50, term=4), HardState(4, 0, 50))
+    journal.record_snapshot(metadata(50, term=4), HardState(4, 0, 50))
     journal.append(None, entries(51, 2, term=4))
     journal.close()
-    assert content(tmp_path, mark(50, term=4)) == (HardState(4, 0, 50), entries(51, 2, term=4))
-    for snapshot in (BEGINNING, mark(9, term=2), mark(49, term=4), mark(50, term=3)):
+    assert content(tmp_path, metadata(50, term=4)) == (HardState(4, 0, 50), entries(51, 2, term=4))
+    for snapshot in (BEGINNING, metadata(9, term=2), metadata(49, term=4), metadata(50, term=3)):
         with pytest.raises(Damaged, match="begins after a snapshot at entry 50 of term 4"):
             content(tmp_path, snapshot)
 
@@ -122,14 +122,14 @@ def test_an_installed_snapshot_replaces_the_log(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("snapshot", "kept"),
     [
-        (mark(9, term=3), None),
-        (mark(6, term=3), None),
-        (mark(6, term=2), []),
-        (mark(4, term=2), entries(5, 2, term=2)),
+        (metadata(9, term=3), None),
+        (metadata(6, term=3), None),
+        (metadata(6, term=2), []),
+        (metadata(4, term=2), entries(5, 2, term=2)),
     ],
 )
 def test_a_snapshot_beyond_the_log_replaces_it(
-    tmp_path: Path, snapshot: SnapshotMark, kept: list[Entry] | None
+    tmp_path: Path, snapshot: SnapshotMetadata, kept: list[Entry] | None
 ) -> None:
     """The process was killed after the snapshot was durable, and before the journal recorded it."""
     journal = created(tmp_path)
@@ -162,21 +162,21 @@ def test_files_without_needed_entries_are_removed(tmp_path: Path) -> None:
     assert len(list(tmp_path.iterdir())) == before - gone
     journal.close()
     for index in (15, 16, 30):
-        hard_state, found = content(tmp_path, mark(index))
+        hard_state, found = content(tmp_path, metadata(index))
         assert (hard_state, found) == (
             HardState(1, 1, max(29, index)),
             entries(index + 1, 30 - index, size=100),
         )
     with pytest.raises(Damaged, match="what came after 3 is missing"):
-        content(tmp_path, mark(3))
+        content(tmp_path, metadata(3))
     # Segments that were not read at the start are known from the heads of the next ones.
-    journal, _, _ = opened(tmp_path, mark(30))
+    journal, _, _ = opened(tmp_path, metadata(30))
     again = journal.drop_through(20)
     assert again > 0
     journal.close()
-    assert content(tmp_path, mark(20))[1] == entries(21, 10, size=100)
+    assert content(tmp_path, metadata(20))[1] == entries(21, 10, size=100)
     with pytest.raises(Damaged):
-        content(tmp_path, mark(10))
+        content(tmp_path, metadata(10))
 
 
 def test_replaced_entries_do_not_keep_a_file(tmp_path: Path) -> None:
@@ -187,7 +187,7 @@ def test_replaced_entries_do_not_keep_a_file(tmp_path: Path) -> None:
     assert journal.drop_through(1) == 0
     assert journal.drop_through(2) == 1
     journal.close()
-    assert content(tmp_path, mark(2)) == (
+    assert content(tmp_path, metadata(2)) == (
         HardState(2, 1, 2),
         entries(3, 2, term=2, size=400) + entries(5, 1, term=2),
     )
@@ -197,15 +197,15 @@ def test_an_install_frees_all_files_before_it(tmp_path: Path) -> None:
     journal = created(tmp_path, segment_bytes=400)
     for index in range(1, 11):
         journal.append(HardState(1, 1, 0), entries(index, 1, size=200))
-    journal.record_snapshot(mark(50), None)
+    journal.record_snapshot(metadata(50), None)
     assert journal.drop_through(0) > 3
     for index in range(51, 56):
         journal.append(None, entries(index, 1, size=200))
     journal.drop_through(53)
     journal.close()
-    assert content(tmp_path, mark(53)) == (HardState(1, 1, 53), entries(54, 2, size=200))
+    assert content(tmp_path, metadata(53)) == (HardState(1, 1, 53), entries(54, 2, size=200))
     with pytest.raises(Damaged):
-        content(tmp_path, mark(49))
+        content(tmp_path, metadata(49))
 
 
 def test_a_failed_append_on_a_full_disk_writes_nothing(tmp_path: Path) -> None:
@@ -216,7 +216,7 @@ def test_a_failed_append_on_a_full_disk_writes_nothing(tmp_path: Path) -> None:
     attempts: tuple[Callable[[], None], ...] = (
         lambda: journal.append(HardState(5, 2, 3), entries(4, 9, term=5)),
         lambda: journal.append(HardState(5, 2, 3), ()),
-        lambda: journal.record_snapshot(mark(50), None),
+        lambda: journal.record_snapshot(metadata(50), None),
     )
     for attempt in attempts:
         with pytest.raises(DiskFull):
@@ -237,7 +237,7 @@ def test_a_failed_sync_is_final(tmp_path: Path) -> None:
     disk.sync_error = None
     for attempt in (
         lambda: journal.append(HardState(1, 1, 0), ()),
-        lambda: journal.record_snapshot(mark(3), None),
+        lambda: journal.record_snapshot(metadata(3), None),
     ):
         with pytest.raises(DiskFailed):
             attempt()
@@ -266,7 +266,7 @@ def test_append_refuses_entries_that_contradict_the_log(
         with pytest.raises(ValueError, match=r"cannot follow|in term"):
             journal.append(hard_state, appended, sync)
     with pytest.raises(ValueError, match="cannot follow"):
-        journal.record_snapshot(mark(2), None)
+        journal.record_snapshot(metadata(2), None)
     journal.close()
     assert content(tmp_path) == (HardState(2, 1, 3), entries(1, 5))
 
@@ -287,7 +287,7 @@ FIVE = [(ENTRY, encode_entry(entry)) for entry in entries(1, 5)]
             "entry 4 where 6 should follow, committed 4",
         ),
         ([TERM_2, (HARD_STATE, encode_hard_state(HardState(1, 1, 0)))], "term=1.*after"),
-        ([(INSTALLED, encode_mark(mark(5)))], "a snapshot at entry 5 of term 1"),
+        ([(INSTALLED, encode_snapshot_metadata(metadata(5)))], "a snapshot at entry 5 of term 1"),
         ([(ENTRY, b"\xff\xff")], "cannot be read"),
         ([(ENTRY, b"\x18\x09")], "cannot be read"),
     ],
@@ -377,7 +377,7 @@ def test_a_missing_file_is_refused_unless_a_snapshot_covers_it(tmp_path: Path) -
             content(tmp_path)
         file.write_bytes(data)
     files[0].unlink()
-    assert content(tmp_path, mark(6))[1] == entries(7, 6, size=100)
+    assert content(tmp_path, metadata(6))[1] == entries(7, 6, size=100)
 
 
 APPEND = st.tuples(st.integers(0, 6), st.integers(0, 6), st.integers(0, 2), st.integers(0, 6))
@@ -416,14 +416,14 @@ def test_the_journal_behaves_as_a_list_of_entries_and_a_hard_state(
             journal.append(state, added, sync=bool(later))
         elif step == "install":
             assert isinstance(with_, int)
-            snapshot = mark(state.commit + with_, state.term)
+            snapshot = metadata(state.commit + with_, state.term)
             state, expected = HardState(state.term, state.vote, snapshot.index), []
             journal.record_snapshot(snapshot, state)
         elif step == "drop":
             assert isinstance(with_, int)
             if (index := min(with_, state.commit)) > snapshot.index:
                 snapshot, expected = (
-                    mark(index, expected[index - snapshot.index - 1].term),
+                    metadata(index, expected[index - snapshot.index - 1].term),
                     expected[index - snapshot.index :],
                 )
             journal.drop_through(snapshot.index)
@@ -445,10 +445,10 @@ def test_the_segment_head_has_its_own_record_type() -> None:
 def test_an_installed_snapshot_is_known_after_its_record_was_dropped(tmp_path: Path) -> None:
     journal = created(tmp_path, segment_bytes=1)
     journal.append(HardState(1, 1, 0), entries(1, 3))
-    journal.record_snapshot(mark(50), None)
+    journal.record_snapshot(metadata(50), None)
     journal.append(None, entries(51, 1))
     assert journal.drop_through(50) == 3
     journal.close()
-    assert content(tmp_path, mark(50)) == (HardState(1, 1, 50), entries(51, 1))
+    assert content(tmp_path, metadata(50)) == (HardState(1, 1, 50), entries(51, 1))
     with pytest.raises(Damaged, match="begins after a snapshot at entry 50 of term 1"):
-        content(tmp_path, mark(50, term=2))
+        content(tmp_path, metadata(50, term=2))

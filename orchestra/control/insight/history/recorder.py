@@ -1,14 +1,14 @@
-"""Records the marks of the cluster's timeline, on the leader.
+"""Records the entries of the cluster's timeline, on the leader.
 
-A mark's type is:
+An entry's type is:
 
 - FAILOVER when a master begins to lead. The same type is used when a node stops being Ready ("is lost") or is
   Ready again;
 - ROLLOUT when a rollout begins or ends;
 - EVENT for a Kubernetes Event;
-- CHANGE when a user creates, changes or deletes an object. `changes.py` builds these marks.
+- CHANGE when a user creates, changes or deletes an object. `changes.py` builds these entries.
 
-A mark's `subject` is the object that it is about, and its `application` is the top-level workload to which
+An entry's `subject` is the object that it is about, and its `application` is the top-level workload to which
 that object belongs. Its `revision` is the resourceVersion of the object that it was made from, which
 distinguishes the subject from an earlier object of the same name.
 """
@@ -48,10 +48,10 @@ _NODE_READINESS_REASONS: Final = frozenset(("NodeNotReady", "NodeReady"))
 _NAME_CHARS_MAX: Final = 253
 
 
-def mark_of(event: core.Event, now: float) -> pb.Mark:
-    """Converts an Event to a mark. A future time counts as now, because a node's clock may be wrong.
+def timeline_entry_of(event: core.Event, now: float) -> pb.Mark:
+    """Converts an Event to an entry. A future time counts as now, because a node's clock may be wrong.
 
-    `now` and a mark's `time` are in seconds since the Unix epoch.
+    `now` and an entry's `time` are in seconds since the Unix epoch.
     """
     about = event.involvedObject
     times: tuple[meta.Time | meta.MicroTime, ...] = (
@@ -75,8 +75,8 @@ def mark_of(event: core.Event, now: float) -> pb.Mark:
     )
 
 
-class MarkRecorder:
-    """Records the marks of one term of leadership. The caller must restart `run` if it fails."""
+class TimelineRecorder:
+    """Records the entries of one term of leadership. The caller must restart `run` if it fails."""
 
     def __init__(
         self, history: ClusterHistory, objects: ObjectStore, informers: Informers, master: str
@@ -91,36 +91,36 @@ class MarkRecorder:
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
 
-    def _mark(self, type_: pb.Mark.Type.ValueType, obj: ApiObject | None, reason: str, text: str) -> None:
-        mark = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
+    def _record(self, type_: pb.Mark.Type.ValueType, obj: ApiObject | None, reason: str, text: str) -> None:
+        entry = pb.Mark(id=self._objects.new_uid(), time=self._now(), type=type_, reason=reason, text=text)
         if obj is not None:
-            mark.subject.CopyFrom(ObjectName.of(obj).ref)
-            mark.warning = reason == "NodeLost"
-            mark.revision = int(obj.metadata.resourceVersion or 0)
-        self._history.mark(mark)
+            entry.subject.CopyFrom(ObjectName.of(obj).ref)
+            entry.warning = reason == "NodeLost"
+            entry.revision = int(obj.metadata.resourceVersion or 0)
+        self._history.add_entry(entry)
 
-    def add(self, mark: pb.Mark) -> None:
-        """Adds a mark, with the application to which its subject belongs.
+    def add(self, entry: pb.Mark) -> None:
+        """Adds an entry, with the application to which its subject belongs.
 
-        A CHANGE mark may already have its subject's direct owner, such as a ReplicaSet, in `application`.
+        A CHANGE entry may already have its subject's direct owner, such as a ReplicaSet, in `application`.
         That is replaced by the top-level workload, such as the Deployment.
         """
-        name = ObjectName.from_ref(mark.subject)
+        name = ObjectName.from_ref(entry.subject)
         find = self._informers.find
-        if mark.HasField("application"):
-            name = ObjectName.from_ref(mark.application)
+        if entry.HasField("application"):
+            name = ObjectName.from_ref(entry.application)
         elif (name.group, name.kind) == ("", kinds.POD.kind):
             pod = find(kinds.POD, name.namespace, name.name)
             if pod is not None:
                 name = controller_of(pod) or name
         application = application_of(name, find)
-        if application != ObjectName.from_ref(mark.subject):
-            mark.application.CopyFrom(application.ref)
-        self._history.mark(mark)
+        if application != ObjectName.from_ref(entry.subject):
+            entry.application.CopyFrom(application.ref)
+        self._history.add_entry(entry)
 
     async def run(self) -> None:
-        """Records marks until it is cancelled."""
-        self._mark(
+        """Records entries until it is cancelled."""
+        self._record(
             pb.Mark.FAILOVER, obj=None, reason="Leading", text=f"Master {self._master} has begun to lead."
         )
         with ExitStack() as stack:
@@ -139,10 +139,10 @@ class MarkRecorder:
             return
         is_new = self._now() < time_ns(new.metadata.creationTimestamp) / NS_PER_SECOND + _JOINING_SECONDS
         if not is_ready(new):
-            self._mark(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
-        # A new node that becomes ready gets a mark only if it had stopped reporting (the status Unknown).
+            self._record(pb.Mark.FAILOVER, new, "NodeLost", "The node was lost.")
+        # A new node that becomes ready gets an entry only if it had stopped reporting (the status Unknown).
         elif not is_new or any(each.status == "Unknown" for each in old.status.conditions):
-            self._mark(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
+            self._record(pb.Mark.FAILOVER, new, "NodeReady", "The node is ready again.")
 
     def _workload_changed(self, old: RevisionedObject | None, new: RevisionedObject | None) -> None:
         if old is None or new is None:
@@ -155,10 +155,10 @@ class MarkRecorder:
             old.spec.template, template
         ):
             self._rolling[uid] = self._now()
-            self._mark(pb.Mark.ROLLOUT, new, "RolloutBegun", "A rollout has begun.")
+            self._record(pb.Mark.ROLLOUT, new, "RolloutBegun", "A rollout has begun.")
         elif uid in self._rolling and progress_of(new).complete:
             seconds = self._now() - self._rolling.pop(uid)
-            self._mark(
+            self._record(
                 pb.Mark.ROLLOUT, new, "RolloutDone", f"The rollout is complete, after {seconds:.0f} s."
             )
 
@@ -180,13 +180,13 @@ class MarkRecorder:
                         event.reason in _NODE_READINESS_REASONS
                         and event.involvedObject.kind == kinds.NODE.kind
                     )
-                    # A mark is shown in the namespace of the involved object, which the Event's author is
-                    # free to choose. This check keeps a user from adding marks to someone else's namespace.
+                    # An entry is shown in the namespace of the involved object, which the Event's author is
+                    # free to choose. This check keeps a user from adding entries to someone else's namespace.
                     is_same_namespace = event.metadata.namespace == (
                         event.involvedObject.namespace or "default"
                     )
                     if is_same_namespace and not is_routine and not is_duplicate:
-                        mark = mark_of(event, self._now())
+                        entry = timeline_entry_of(event, self._now())
                         # On the timeline, an Event appears at the time of its arrival, not at its timestamp.
-                        mark.time = self._now()
-                        self.add(mark)
+                        entry.time = self._now()
+                        self.add(entry)
