@@ -9,14 +9,14 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.images.registry.backups import restore_pieces
 from orchestra.master.backups.contents import Contents
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter
 from orchestra.store.persistence.disk import SystemDisk
 
 _LEFT_OUT_LINES_MAX = 10
 
 
-async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
-    """Downloads images and volumes from the running cluster into a backup's annex, as the flags request."""
+async def save_images_and_volumes(session: Session, archive: DataArchiveWriter) -> None:
+    """Downloads images and volumes from the running cluster into the archive, as the flags request."""
     images = not session.options.no_images
     volumes = session.options.volumes
     if not (images or volumes):
@@ -24,7 +24,7 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
     try:
         async with aclosing(session.client.backup_items(images=images, volumes=volumes)) as parts:
             async for part in parts:
-                await in_thread(annex.write, part.item, part.data, part.problem)
+                await in_thread(archive.write, part.item, part.data, part.problem)
     except NotSupported:
         # Masters of older releases lack this call. Fail only for volumes, which the user has explicitly asked
         # for. Images are included by default, so the backup goes on without them.
@@ -35,8 +35,8 @@ async def save_images_and_volumes(session: Session, annex: AnnexWriter) -> None:
 def restore_images(file: Path, data_dir: Path) -> None:
     """Copies a backup's images into a master's `data_dir`, after the key-value store was restored there."""
     try:
-        with closing(Annex(SystemDisk(), file)) as annex:
-            restore_pieces(annex, data_dir)
+        with closing(DataArchive(SystemDisk(), file)) as archive:
+            restore_pieces(archive, data_dir)
     except OSError as error:
         raise OrchestraError(
             f"{data_dir}: the store is restored, but not all images ({error.strerror}): empty the folder and "

@@ -18,7 +18,7 @@ from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.restic import layout
 from orchestra.security.access.keyring.key_file import load_keys
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
 
@@ -139,8 +139,8 @@ async def key_file_of(session: Session, backup: LocalBackup) -> AsyncIterator[Pa
     if options.key_file:
         yield Path(options.key_file)
         return
-    with contextlib.closing(Annex(SystemDisk(), backup.file)) as annex:
-        path = layout.keys_repository_in(annex)
+    with contextlib.closing(DataArchive(SystemDisk(), backup.file)) as archive:
+        path = layout.keys_repository_in(archive)
     beside = Path(f"{backup.address}.keys") if backup.is_named_file else None
     if not path or (beside and beside.exists() and not options.password_file):
         yield beside

@@ -14,7 +14,7 @@ from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.plan import backups_among
 from orchestra.master.backups.restic.layout import VolumeInBackup
 from orchestra.objects.volumes.backups import SavedVolume, describe
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 
 NO_VOLUMES: Final = "this backup holds no volumes: `orchestra snapshot save --volumes` saves them"
@@ -42,8 +42,8 @@ def warn_of_flaws(session: Session, saved: SavedVolume, data: VolumeInBackup) ->
 
 async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
     """Yields the data of a source that is in the backup's file itself."""
-    with contextlib.closing(Annex(SystemDisk(), backup.file)) as annex:
-        reader = annex.chunks(saved.item)
+    with contextlib.closing(DataArchive(SystemDisk(), backup.file)) as archive:
+        reader = archive.chunks(saved.item)
         while chunk := await asyncio.to_thread(next, reader, b""):
             yield chunk
 

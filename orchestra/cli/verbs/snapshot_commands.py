@@ -118,7 +118,7 @@ async def save(session: Session) -> int:
             )
         # The keyring is fetched after the snapshot, so that it can decrypt everything in the snapshot.
         keyring = await _fetch_keyring(session)
-        await save_images_and_volumes(session, writer.annex)
+        await save_images_and_volumes(session, writer.data_archive)
         key_path = _save_keys(session, path, keyring)
         info = await in_thread(writer.commit)
     except BaseException:

@@ -57,11 +57,11 @@ def _time_text(backup: Backup) -> str:
 def volumes_of(file: Path) -> dict["SavedVolume", "VolumeInBackup"]:
     """Returns the volumes that a backup's file lists. Raises: OrchestraError."""
     from orchestra.master.backups.restic.layout import volumes_in
-    from orchestra.store.persistence.backup_archive import Annex
+    from orchestra.store.persistence.backup_archive import DataArchive
     from orchestra.store.persistence.disk import SystemDisk
 
-    with contextlib.closing(Annex(SystemDisk(), file)) as annex:
-        return volumes_in(annex)
+    with contextlib.closing(DataArchive(SystemDisk(), file)) as archive:
+        return volumes_in(archive)
 
 
 async def print_backups(session: Session, output_format: str) -> None:

@@ -1,7 +1,7 @@
 """Copies the built-in registry's files between a backup and the data directory of a stopped master.
 
-A backup's snapshot of the store has the `ImageRecord`s. The backup's annex has one item for each piece, named
-BACKUP_ITEM_PREFIX plus the digest.
+A backup's snapshot of the store has the `ImageRecord`s. The backup's data archive has one item for each
+piece, named BACKUP_ITEM_PREFIX plus the digest.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, ImageRecor
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 
 
 def image_records_in(store: KvStateMachine) -> list[ImageRecord]:
@@ -22,7 +22,7 @@ def image_records_in(store: KvStateMachine) -> list[ImageRecord]:
 
 
 def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, bytes, str]]:
-    """Yields the contents of all recorded pieces for a backup's annex, as (item name, chunk, error message).
+    """Yields the contents of all recorded pieces for a backup, as (item name, chunk, error message).
 
     A piece that cannot be read ends with a tuple whose error message is not empty.
     """
@@ -38,15 +38,15 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
             yield BACKUP_ITEM_PREFIX + digest, b"", ""
 
 
-def restore_pieces(annex: Annex, data_dir: Path) -> None:
+def restore_pieces(archive: DataArchive, data_dir: Path) -> None:
     """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
     disk = RegistryDisk(data_dir / FOLDER)
-    for item in annex.items(BACKUP_ITEM_PREFIX):
+    for item in archive.items(BACKUP_ITEM_PREFIX):
         # An item has a `problem` if its piece could not be read when the backup was taken.
         if not item.problem:
             draft = disk.draft()
             try:
-                for chunk in annex.chunks(item.name):
+                for chunk in archive.chunks(item.name):
                     draft.append(chunk)
                 disk.commit(draft, item.name.removeprefix(BACKUP_ITEM_PREFIX))
             finally:

@@ -25,7 +25,7 @@ from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, DataSource, data_sources
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source
 from orchestra.pb.restic_v1_pb2 import Progress
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, snapshot_length
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
 
 # A restic that hangs still renews its lock, so fewer uploaded bytes than this are no progress.
@@ -50,7 +50,7 @@ class Collector:
         self._restic = restic
         self._client = client
         self._on_activity = on_activity
-        self._annex = AnnexWriter(job.file, keeps_items=True)
+        self._archive = DataArchiveWriter(job.file, keeps_items=True)
         # The trial restore needs this much room.
         self._store_bytes = snapshot_length(SystemDisk(), job.file) or job.file.stat().st_size
         self._earlier_file = job.file.with_name("earlier")
@@ -82,7 +82,7 @@ class Collector:
             key=lambda saved: turns.order(sources[saved]),
         )
         has_saved = False
-        with closing(self._annex):
+        with closing(self._archive):
             for number, saved in enumerate(chosen, 1):
                 if await self._take_turn(inventory[saved], sources[saved], f"{number} of {len(chosen)}"):
                     has_saved = True
@@ -175,10 +175,10 @@ class Collector:
 
     def _write(self, item: str, content: bytes) -> None:
         check_room(self._job.file, len(content) + self._store_bytes)
-        self._annex.write(item, content)
+        self._archive.write(item, content)
 
     def _write_problem(self, saved: SavedVolume, problem: str) -> None:
-        self._annex.write(layout.reference_item(saved) if self._restic else saved.item, b"", problem)
+        self._archive.write(layout.reference_item(saved) if self._restic else saved.item, b"", problem)
 
     async def _take_over(self, volumes: Mapping[SavedVolume, layout.VolumeInBackup]) -> None:
         full_copies: set[str] = set()
@@ -192,7 +192,7 @@ class Collector:
         if not full_copies:
             return
         async with survey.fetched(self._destination, self._previous, self._earlier_file) as file:
-            with closing(Annex(SystemDisk(), file)) as earlier:
+            with closing(DataArchive(SystemDisk(), file)) as earlier:
                 for name in (item.name for item in earlier.items() if item.name in full_copies):
                     self._write(name, b"")
                     for chunk in earlier.chunks(name):

@@ -1,4 +1,4 @@
-"""Compares the annex of a backup with the images and the persistent data that its store lists. It blocks."""
+"""Compares a backup's data archive with the images and persistent data that its store lists. It blocks."""
 
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -27,7 +27,7 @@ from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range, RangeResult
 from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.objects.encoding import UnreadableObject, encode_for_client
-from orchestra.store.persistence.backup_archive import Annex, AnnexItem
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveItem
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.replication.backups.backup import store_in_backup
 
@@ -35,9 +35,9 @@ from orchestra.store.replication.backups.backup import store_in_backup
 class Count(NamedTuple):
     """How many images (one for each tag), or how many volumes, folders and dumps, a backup contains."""
 
-    # How many of them the annex has.
+    # How many of them the data archive has.
     held: int
-    # How many of them the snapshot of the store lists, and the annex should therefore have.
+    # How many of them the snapshot of the store lists, and the data archive should therefore have.
     known: int
     # The size of their data, before restic's deduplication and compression.
     bytes: int
@@ -67,10 +67,10 @@ class Contents(NamedTuple):
 def contents_of(file: Path) -> Contents:
     """Describes a backup file whose checksums the caller has verified. Raises: StorageError."""
     store = store_in_backup(file)
-    with closing(Annex(SystemDisk(), file)) as annex:
-        image_items = annex.items(BACKUP_ITEM_PREFIX)
-        saved_volumes = volumes_in(annex)
-        key_items = annex.items(KEYS_ITEM)
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        image_items = archive.items(BACKUP_ITEM_PREFIX)
+        saved_volumes = volumes_in(archive)
+        key_items = archive.items(KEYS_ITEM)
     records = image_records_in(store)
     problem_by_item = {each.name: each.problem for each in image_items if each.problem}
     held = {each.name for each in image_items} - problem_by_item.keys()
@@ -143,5 +143,5 @@ def _readable_objects(store: KvStateMachine, kind: Kind[ObjectT]) -> list[Object
     return found
 
 
-def _bytes(items: list[AnnexItem]) -> int:
+def _bytes(items: list[DataArchiveItem]) -> int:
     return sum(each.size for each in items if not each.problem)

@@ -1,11 +1,11 @@
 """The format of an encrypted backup file, which either the password or the cluster's keys open.
 
-    _MAGIC | the plain file, in encrypted segments | an annex in clear
+    _MAGIC | the plain file, in encrypted segments | a data archive in clear
 
 Each file has its own random key for AES-256-GCM. A segment authenticates its position and the number of
-segments, so none can be moved or dropped. The annex has that key twice: encrypted with the password (scrypt),
-and with the newest key for Secrets (HKDF), which all later keyrings keep. It also has a checksum, and the
-caller's public items. Those are not authenticated, so a restore uses the items of the decrypted file.
+segments, so none can be moved or dropped. The data archive has that key twice: encrypted with the password
+(scrypt), and with the newest key for Secrets (HKDF), which all later keyrings keep. It also has a checksum,
+and the caller's public items. Those are not authenticated, so a restore uses the items of the decrypted file.
 
 Both directions can work in place, so that a file with large images needs no room for a second copy.
 The functions block, and raise OSError and StorageError.
@@ -23,7 +23,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from orchestra.security.pki.encryption import KEY_BYTES, OVERHEAD_BYTES, seal, unseal
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, snapshot_length
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import Damaged
 
@@ -60,23 +60,23 @@ def encrypt_in_place(
         stream.seek(0)
         stream.write(_MAGIC)
     salt = os.urandom(KEY_BYTES)
-    with closing(AnnexWriter(file)) as annex:
-        annex.write(_CHECKSUM, _sha256(file, file.stat().st_size))
-        annex.write(_SALT, salt)
+    with closing(DataArchiveWriter(file)) as archive:
+        archive.write(_CHECKSUM, _sha256(file, file.stat().st_size))
+        archive.write(_SALT, salt)
         if password:
-            annex.write(_KEY_BY_PASSWORD, seal(_from_password(password, salt), key, _MAGIC))
+            archive.write(_KEY_BY_PASSWORD, seal(_from_password(password, salt), key, _MAGIC))
         if secret_keys:
-            annex.write(_KEY_BY_KEYRING, seal(_from_secret_key(secret_keys[-1], salt), key, _MAGIC))
+            archive.write(_KEY_BY_KEYRING, seal(_from_secret_key(secret_keys[-1], salt), key, _MAGIC))
         for item in public:
-            annex.write(*item)
+            archive.write(*item)
 
 
 def file_key(file: Path, password: str = "", secret_keys: Sequence[bytes] = ()) -> bytes | None:
     """Returns the key for `decrypt`, or None if neither the password nor any of the keys opens the file."""
     _segment_starts(file)
-    with closing(Annex(SystemDisk(), file)) as annex:
-        annex.check()
-        salt, by_keyring, by_password = map(annex.read, (_SALT, _KEY_BY_KEYRING, _KEY_BY_PASSWORD))
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        archive.check()
+        salt, by_keyring, by_password = map(archive.read, (_SALT, _KEY_BY_KEYRING, _KEY_BY_PASSWORD))
     for secret_key in secret_keys:
         with suppress(ValueError):
             return unseal(_from_secret_key(secret_key, salt), by_keyring, _MAGIC)
@@ -104,14 +104,14 @@ def decrypt(file: Path, key: bytes, target: Path) -> None:
 def check_without_key(file: Path) -> None:
     """Reads the whole file, and compares its checksums. That finds damage, but no forgery."""
     length = _segment_starts(file).stop
-    with closing(Annex(SystemDisk(), file)) as annex:
-        annex.check()
-        if annex.read(_CHECKSUM) != _sha256(file, length):
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        archive.check()
+        if archive.read(_CHECKSUM) != _sha256(file, length):
             raise Damaged(file, 0, "the checksum of its encrypted part is wrong", _REMEDY)
 
 
 def _segment_starts(file: Path) -> range:
-    """Returns the segments' offsets. The range stops where the annex begins."""
+    """Returns the segments' offsets. The range stops where the data archive begins."""
     size = file.stat().st_size
     length = snapshot_length(SystemDisk(), file)
     if length is None or not len(_MAGIC) < length < size:

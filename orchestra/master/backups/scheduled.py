@@ -44,7 +44,7 @@ from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.events import EventType, Recorder
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.model import Compare
-from orchestra.store.persistence.backup_archive import AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.replication.member import Member
 
 log = get_logger("backups")
@@ -340,7 +340,7 @@ class ScheduledBackups:
     async def _append_images(self, file: Path, store_bytes: int) -> None:
         if self._items is None:
             return
-        archive = AnnexWriter(file)
+        archive = DataArchiveWriter(file)
 
         def write(part: ItemPart) -> None:
             # The trial restore needs room for a second copy of the snapshot.

@@ -19,9 +19,9 @@ from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import BackupJob
 from orchestra.security.access.keyring.key_file import load_keys
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.persistence.errors import AnnexDamaged, Damaged, WrongIdentity
+from orchestra.store.persistence.errors import Damaged, DataArchiveDamaged, WrongIdentity
 from orchestra.store.persistence.snapshots import disk_failure
 from orchestra.store.replication.backups.backup import BackupInfo, check_backup
 
@@ -62,7 +62,7 @@ async def read_back(destination: BackupDestination, name: str, job: BackupJob) -
                 raise OrchestraError(f"{name} has another password than this master: move that file away")
             encryption.decrypt(job.file, key, job.file)
         check_backup(job.file)
-    except (AnnexDamaged, Damaged, WrongIdentity) as error:
+    except (DataArchiveDamaged, Damaged, WrongIdentity) as error:
         # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
@@ -86,9 +86,9 @@ def _public_items(file: Path) -> list[tuple[str, bytes, str]]:
     contents = contents_of(file)
     contents = contents._replace(problems=[_without_output(each) for each in contents.problems])
     summary = encode_summary(Summary(check_backup(file), contents))
-    with closing(Annex(SystemDisk(), file)) as annex:
-        public = annex.items(_PUBLIC_PREFIX)
-        items = [(each.name, annex.read(each.name), _without_output(each.problem)) for each in public]
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        public = archive.items(_PUBLIC_PREFIX)
+        items = [(each.name, archive.read(each.name), _without_output(each.problem)) for each in public]
     return [*items, (_SUMMARY_ITEM, summary, "")]
 
 
@@ -100,8 +100,8 @@ def _without_output(problem: str) -> str:
 def checked_summary(file: Path) -> Summary:
     """Verifies an encrypted backup without a key. Raises: OrchestraError, OSError."""
     encryption.check_without_key(file)
-    with closing(Annex(SystemDisk(), file)) as annex:
-        info, contents = decode_summary(annex.read(_SUMMARY_ITEM))
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        info, contents = decode_summary(archive.read(_SUMMARY_ITEM))
     return Summary(replace(info, bytes=file.stat().st_size), contents)
 
 

@@ -18,9 +18,9 @@ from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Copy, Destination, Ledger, StoredBackup
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
-from orchestra.store.persistence.errors import AnnexDamaged
+from orchestra.store.persistence.errors import DataArchiveDamaged
 
 # The end of a file has its list of items, and the references to restic snapshots.
 _TAIL_BYTES: Final = 1 << 20
@@ -106,7 +106,7 @@ async def catch_up(
 
 
 def _read_failure(error: OrchestraError | OSError) -> str:
-    if isinstance(error, AnnexDamaged):
+    if isinstance(error, DataArchiveDamaged):
         return "the file is damaged"
     return error.strerror if isinstance(error, OSError) and error.strerror else str(error)
 
@@ -190,14 +190,14 @@ def _short_id(data: VolumeInBackup) -> str:
 
 def items_of(file: Path) -> tuple[dict[SavedVolume, VolumeInBackup], list[str]]:
     """Returns a backup's sources, and the images and keys that it lacks. Raises: OrchestraError."""
-    with closing(Annex(SystemDisk(), file)) as annex:
+    with closing(DataArchive(SystemDisk(), file)) as archive:
         lacks = {
             f"{what}: {entries.shortened(item.problem)}": None
             for prefix, what in ((KEYS_ITEM, "the cluster's keys"), (BACKUP_ITEM_PREFIX, "a pushed image"))
-            for item in annex.items(prefix)
+            for item in archive.items(prefix)
             if item.problem
         }
-        return volumes_in(annex), list(lacks)[:_LACKS_MAX]
+        return volumes_in(archive), list(lacks)[:_LACKS_MAX]
 
 
 async def stored_items(
@@ -209,7 +209,7 @@ async def stored_items(
         with scratch.open("wb") as file:
             file.seek(offset)
             file.write(await destination.read(backup.name, offset) or b"")
-        with suppress(AnnexDamaged):
+        with suppress(DataArchiveDamaged):
             return items_of(scratch)
     finally:
         scratch.unlink(missing_ok=True)

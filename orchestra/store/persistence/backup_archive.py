@@ -1,7 +1,7 @@
-"""Reads and writes the "annex" of a cluster backup, which holds container images and the data of volumes.
+"""Reads and writes a cluster backup's data archive, which holds container images and the data of volumes.
 
-A backup file consists of a snapshot of the store, optionally followed by the annex. The annex is a ZIP
-archive, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
+A backup file consists of a snapshot of the store, optionally followed by the data archive. That is a ZIP
+file, so `unzip -l` lists it. Each item in it is an image's blob or manifest, or one volume's data.
 
 The archive's comment is the last thing in the file. It contains the offset at which the snapshot ends, and a
 CRC-32 of the items' names and comments (in ZIP, each entry has a comment too). An item that could not be read
@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from orchestra.store.persistence.disk import Disk, SystemDisk
-from orchestra.store.persistence.errors import AnnexDamaged, StorageError
+from orchestra.store.persistence.errors import DataArchiveDamaged, StorageError
 from orchestra.store.persistence.snapshots import disk_failure
 
 CHUNK_BYTES: Final = 1 << 20
@@ -33,7 +33,7 @@ _COMMENT_PATTERN: Final = re.compile(rb"orchestra annex 1 after byte (\d{20}), l
 _PROBLEM_BYTES_MAX: Final = 1000
 
 
-class AnnexItem(NamedTuple):
+class DataArchiveItem(NamedTuple):
     """A blob or manifest of an image, or the data of a volume."""
 
     name: str
@@ -43,7 +43,7 @@ class AnnexItem(NamedTuple):
 
 
 def snapshot_length(disk: Disk, path: Path) -> int | None:
-    """Returns the length of the store's snapshot in a backup, or None if the backup has no annex."""
+    """Returns the length of the store's snapshot in a backup, or None if the backup has no data archive."""
     comment_length = len(_COMMENT % (0, 0))
     match = _COMMENT_PATTERN.fullmatch(disk.read(path, max(0, disk.size(path) - comment_length)))
     return int(match[1]) if match else None
@@ -56,11 +56,11 @@ def _comment(archive: zipfile.ZipFile) -> bytes:
     return _COMMENT % (entries[0].header_offset if entries else 0, zlib.crc32(texts))
 
 
-class AnnexWriter:
-    """Appends an annex to a backup file. If no item is written, the file is not changed.
+class DataArchiveWriter:
+    """Appends a data archive to a backup file. If no item is written, the file is not changed.
 
-    The annex is durable only after `close`. The methods raise DiskFull and DiskFailed. With `keeps_items`,
-    the file may have an annex already, to which the new items are added.
+    The data archive is durable only after `close`. The methods raise DiskFull and DiskFailed. With
+    `keeps_items`, the file may have a data archive already, to which the new items are added.
     """
 
     def __init__(self, path: Path, *, keeps_items: bool = False) -> None:
@@ -88,15 +88,15 @@ class AnnexWriter:
 
     def _open_archive(self) -> zipfile.ZipFile:
         if self._archive is None:
-            # ZipFile's mode "a" is only for a file with an annex. The snapshot may contain a ZIP file, for
-            # example in a ConfigMap, and that mode could mistake it for an existing archive to extend.
-            has_annex = self._keeps_items and snapshot_length(SystemDisk(), self._path) is not None
+            # ZipFile's mode "a" is only for a file with a data archive. The snapshot may contain a ZIP file,
+            # for example in a ConfigMap, and that mode could mistake it for an existing archive to extend.
+            has_data_archive = self._keeps_items and snapshot_length(SystemDisk(), self._path) is not None
             # `close` runs the callbacks in reverse: end the item, set the comment, close the archive, sync.
             file = self._stack.enter_context(self._path.open("r+b"))
             self._stack.callback(os.fsync, file.fileno())
             file.seek(0, os.SEEK_END)
             archive = self._archive = self._stack.enter_context(
-                zipfile.ZipFile(file, "a" if has_annex else "w")
+                zipfile.ZipFile(file, "a" if has_data_archive else "w")
             )
             self._stack.callback(lambda: setattr(archive, "comment", _comment(archive)))
             self._stack.callback(self._end_item)
@@ -122,8 +122,8 @@ class AnnexWriter:
             raise disk_failure(self._path, error) from error
 
 
-class Annex:
-    """Reads the items of a backup, which has none if it has no annex. Its methods raise StorageError."""
+class DataArchive:
+    """Reads the items of a backup, which has none without a data archive. Its methods raise StorageError."""
 
     def __init__(self, disk: Disk, path: Path) -> None:
         self._path = path
@@ -135,18 +135,18 @@ class Annex:
                     self.close()
                     raise zipfile.BadZipFile
 
-    def items(self, prefix: str = "") -> list[AnnexItem]:
+    def items(self, prefix: str = "") -> list[DataArchiveItem]:
         """Returns the items whose names begin with `prefix`."""
         if self._archive is None:
             return []
         return [
-            AnnexItem(info.filename, info.file_size, info.comment.decode(errors="replace"))
+            DataArchiveItem(info.filename, info.file_size, info.comment.decode(errors="replace"))
             for info in self._archive.infolist()
             if info.filename.startswith(prefix)
         ]
 
     def chunks(self, name: str) -> Iterator[bytes]:
-        """Yields an item's bytes in chunks. If its CRC is wrong, the last read raises AnnexDamaged."""
+        """Yields an item's bytes in chunks. If its CRC is wrong, the last read raises DataArchiveDamaged."""
         assert self._archive is not None
         with self._translate_errors(name), self._archive.open(name) as reader:
             while chunk := reader.read(CHUNK_BYTES):
@@ -179,4 +179,4 @@ class Annex:
         # ZipFile raises RuntimeError for an entry's damaged flags or compression method, and ValueError for a
         # damaged name.
         except (zipfile.BadZipFile, EOFError, RuntimeError, ValueError, zlib.error) as error:
-            raise AnnexDamaged(f"{self._path}: {what} is damaged: use another backup") from error
+            raise DataArchiveDamaged(f"{self._path}: {what} is damaged: use another backup") from error

@@ -37,5 +37,5 @@ class DiskFull(StorageError):
     """There is no space for the write. Nothing of it was kept; it may be retried."""
 
 
-class AnnexDamaged(StorageError):
-    """The annex of a backup file is corrupt."""
+class DataArchiveDamaged(StorageError):
+    """The data archive of a backup file is corrupt."""

@@ -12,7 +12,7 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.api.grpc.backups import BACKUPS
 from orchestra.base.errors import Forbidden
 from orchestra.client.credentials import NO_CREDENTIALS
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.replication.backups.backup import check_backup
@@ -65,15 +65,15 @@ async def test_each_sort_of_backup_brings_pushed_images_back(tmp_path):
     assert (code, "lacks a part of the image shop" in err) == (0, True), err
 
 
-async def test_a_changed_or_shortened_annex_is_refused_or_reads_the_same(tmp_path):
+async def test_a_changed_or_shortened_data_archive_is_refused_or_reads_the_same(tmp_path):
     async with secure_master(tmp_path / "m1") as master:
         await push(master, tmp_path / "shop")
         await master.good(f"snapshot save {tmp_path}/good")
 
     def items(path):
         check_backup(path)
-        with closing(Annex(SystemDisk(), path)) as annex:
-            return [b"".join(annex.chunks(item.name)) for item in annex.items()]
+        with closing(DataArchive(SystemDisk(), path)) as data_archive:
+            return [b"".join(data_archive.chunks(item.name)) for item in data_archive.items()]
 
     good, wanted, rng = (tmp_path / "good").read_bytes(), items(tmp_path / "good"), random.Random(7)
     with zipfile.ZipFile(tmp_path / "good") as archive:

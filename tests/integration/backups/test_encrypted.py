@@ -12,7 +12,7 @@ from orchestra.master.backups.job import BackupJob, ResticJob
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.worker import run_job
-from orchestra.store.persistence.backup_archive import AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.integration.backups.restic_clusters import SERIES, Backups
 from tests.needs import needs
@@ -34,8 +34,8 @@ async def test_a_changed_password_and_rotated_keys_open_an_older_backup(folder, 
         await master.owner.rotate_secret_key()
         await master.good("create configmap settings --from-literal=k=swordfish")
         await master.good(f"snapshot save {tmp_path}/file")
-        with closing(AnnexWriter(tmp_path / "file")) as annex:
-            annex.write("other", b"swordfish")
+        with closing(DataArchiveWriter(tmp_path / "file")) as archive:
+            archive.write("other", b"swordfish")
         await run_job(job_of(backups, tmp_path / "file.keys"))
         assert not files_with(folder.location, b"swordfish", b"settings", b"/registry/")
         await master.owner.rotate_secret_key()
@@ -71,8 +71,8 @@ async def test_a_master_without_keys_stores_nothing_until_it_has_the_password(fo
     async with secure_master(tmp_path / "m1") as master:
         await master.good(f"snapshot save {tmp_path}/file")
     job = job_of(backups, tmp_path / "no.keys")
-    with closing(AnnexWriter(job.file)) as annex:
-        annex.write(
+    with closing(DataArchiveWriter(job.file)) as archive:
+        archive.write(
             "restic/a/dump_pod.b/dump_pod.b", b"", "its command exited with code 1: bad row: swordfish"
         )
     plain = job.file.read_bytes()

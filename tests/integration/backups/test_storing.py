@@ -26,7 +26,7 @@ from orchestra.master.backups.worker import run_job
 from orchestra.objects.schedules import parse_schedule
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.persistence.backup_archive import AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.replication.backups.backup import write_backup
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import secure_master, typed
@@ -77,8 +77,8 @@ async def test_an_unreadable_backup_stays_and_stops_no_other(folder, tmp_path):
         await master.good(f"snapshot save {tmp_path}/good")
     folder.location.mkdir()
     old = folder.location / Backup(1, SERIES).name
-    with closing(AnnexWriter(shutil.copyfile(tmp_path / "good", old))) as annex:
-        annex.write("restic/shop/a/pv-a", b"no reference")
+    with closing(DataArchiveWriter(shutil.copyfile(tmp_path / "good", old))) as archive:
+        archive.write("restic/shop/a/pv-a", b"no reference")
     file = shutil.copyfile(tmp_path / "good", tmp_path / "backup")
     outcome = await run_job(BackupJob(file, Backup(2, SERIES), 0, folder.location, 1, tmp_path / "good.keys"))
     assert (outcome.backup.taken, old.exists()) == (2, True)

@@ -7,7 +7,7 @@ The repositories of a series are in these folders of the destination:
 
 Host folders and dumps are stored like volumes, with a generated name as CLAIM.
 
-A backup's file ends with a ZIP archive, the annex, whose entries are called items. The item
+In a backup's data archive, the item
 `restic/NAMESPACE/CLAIM/VOLUME` has a `SnapshotReference` as JSON, and KEYS_ITEM has the path of the keys'
 repository. An item with a `problem` has no content: the problem says why its data could not be saved.
 """
@@ -21,7 +21,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
-from orchestra.store.persistence.backup_archive import Annex
+from orchestra.store.persistence.backup_archive import DataArchive
 
 KEYS_ITEM: Final = "restic-keys"
 KEYS_FILE: Final = "cluster.keys"
@@ -62,7 +62,7 @@ class VolumeInBackup(NamedTuple):
     size: int
     # Why the data could not be saved, or "".
     problem: str
-    # None if the annex has the data itself, as the item `SavedVolume.item`, or if there is a problem.
+    # None if the data archive has the data itself, as the item `SavedVolume.item`, or if there is a problem.
     reference: SnapshotReference | None = None
     # As in `CopyResult`.
     inconsistency: str = ""
@@ -127,24 +127,24 @@ def decode_reference(content: bytes) -> SnapshotReference:
     return reference
 
 
-def volumes_in(annex: Annex) -> dict[SavedVolume, VolumeInBackup]:
-    """Returns a backup's volumes, whether their data is in restic or in the annex. Raises: OrchestraError."""
+def volumes_in(archive: DataArchive) -> dict[SavedVolume, VolumeInBackup]:
+    """Returns a backup's volumes, whether their data is in restic or the archive. Raises: OrchestraError."""
     found = {}
-    names = {item.name for item in annex.items()}
-    for item in annex.items(VOLUMES_PREFIX):
+    names = {item.name for item in archive.items()}
+    for item in archive.items(VOLUMES_PREFIX):
         if saved := parse_volume_item(item.name):
-            result = _read_result(annex, saved) if saved.result_item in names else CopyResult()
+            result = _read_result(archive, saved) if saved.result_item in names else CopyResult()
             folder = result.host_folder if result.host_folder.path else None
             size = 0 if item.problem else item.size
             found[saved] = VolumeInBackup(
                 size, item.problem, None, result.inconsistency, result.unreadable, folder
             )
-    for item in annex.items(_REFERENCES_PREFIX):
+    for item in archive.items(_REFERENCES_PREFIX):
         saved = parse_volume_item(VOLUMES_PREFIX + item.name.removeprefix(_REFERENCES_PREFIX))
         if saved and item.problem:
             found[saved] = VolumeInBackup(0, item.problem)
         elif saved:
-            reference = decode_reference(next(annex.chunks(item.name), b""))
+            reference = decode_reference(next(archive.chunks(item.name), b""))
             encoded = bytes.fromhex(reference.host_folder)
             folder = HostFolder.FromString(encoded) if encoded else None
             found[saved] = VolumeInBackup(
@@ -153,18 +153,18 @@ def volumes_in(annex: Annex) -> dict[SavedVolume, VolumeInBackup]:
     return found
 
 
-def _read_result(annex: Annex, saved: SavedVolume) -> CopyResult:
+def _read_result(archive: DataArchive, saved: SavedVolume) -> CopyResult:
     try:
-        return CopyResult.FromString(next(annex.chunks(saved.result_item), b""))
+        return CopyResult.FromString(next(archive.chunks(saved.result_item), b""))
     except DecodeError:
         raise OrchestraError(f"the backup's item {saved.result_item} is damaged") from None
 
 
-def keys_repository_in(annex: Annex) -> str:
+def keys_repository_in(archive: DataArchive) -> str:
     """Returns the path of the repository with a backup's keys, or "" if the backup names none.
 
     The path is returned even if the keys could not be saved this time, since an earlier backup may have
     saved the same keys.
     """
-    path = next(annex.chunks(KEYS_ITEM), b"").decode(errors="replace") if annex.items(KEYS_ITEM) else ""
+    path = next(archive.chunks(KEYS_ITEM), b"").decode(errors="replace") if archive.items(KEYS_ITEM) else ""
     return path if _REPOSITORY.fullmatch(path) else ""

@@ -27,7 +27,7 @@ from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
 from orchestra.security.access.keyring.key_file import encode_keys, load_keys
 from orchestra.security.access.keyring.trust import export_keyring
-from orchestra.store.persistence.backup_archive import AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 
 # The time for reviewing the repositories of deleted data, in one backup.
 _REVIEW_SECONDS: Final = 30 * 60
@@ -67,8 +67,8 @@ class ResticBackup:
             await self._save_keys(replace(self._repository(path), cache=None), keys)
         except (OrchestraError, OSError) as error:
             problem = str(error)
-        with closing(AnnexWriter(self._job.file, keeps_items=True)) as annex:
-            annex.write(layout.KEYS_ITEM, path.encode(), problem)
+        with closing(DataArchiveWriter(self._job.file, keeps_items=True)) as archive:
+            archive.write(layout.KEYS_ITEM, path.encode(), problem)
 
     async def _save_keys(self, repository: Repository, keys: trust.MasterKeys) -> None:
         """Adds a snapshot if the keys have changed. The newest keys also decrypt all older backups."""

@@ -1,8 +1,8 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
 A backup begins with the "store", in the format of the Raft snapshots in a data directory: a file header, a
-`SnapshotMetadata`, the key-value state machine in chunks, and a digest. An annex may follow the store (see
-`orchestra.store.persistence.backup_archive`).
+`SnapshotMetadata`, the key-value state machine in chunks, and a digest. A data archive may follow the store
+(see `orchestra.store.persistence.backup_archive`).
 
 A restore brings back the keys, their earlier revisions, and the leases. The restored members form a new
 cluster. All of them must be restored from the same file, so that they start with the same state.
@@ -26,7 +26,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from orchestra.store.mvcc.snapshot import snapshot
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, snapshot_length
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra.store.persistence.errors import DiskFailed, StorageError, WrongIdentity
 from orchestra.store.persistence.identity import WAL, MemberIdentity, check_format, save_identity
@@ -94,7 +94,7 @@ class BackupWriter:
         self._partial = path.with_name(path.name + ".part")
         self._closed = False
         # The caller may write images and volumes to this, after the whole store is written.
-        self.annex = AnnexWriter(self._partial)
+        self.data_archive = DataArchiveWriter(self._partial)
         try:
             self._file = self._disk.create(self._partial)
         except PermissionError as error:
@@ -116,7 +116,7 @@ class BackupWriter:
         """
         try:
             self._file.sync()
-            self.annex.close()
+            self.data_archive.close()
             info = check_backup(self._partial, self._disk)
             self._close()
             self._disk.rename(self._partial, self._path)
@@ -136,7 +136,7 @@ class BackupWriter:
             self._close()
             # Windows cannot remove an open file. Closing fails on a full disk, but the file must still go.
             with suppress(StorageError):
-                self.annex.close()
+                self.data_archive.close()
             self._disk.remove(self._partial)
         except OSError as error:
             log.warning("could not remove an unfinished backup", file=self._partial, error=error)
@@ -147,8 +147,9 @@ def write_backup(
 ) -> BackupInfo:
     """Writes a backup to a file atomically.
 
-    `parts` is the result of `backup_parts`. `items` are the files for the annex, as (name, data, error). The
-    error says why the caller could not read that image or volume, or is "". The annex records it.
+    `parts` is the result of `backup_parts`. `items` are the files for the data archive, as (name, data,
+    error). The error says why the caller could not read that image or volume, or is "". The data archive
+    records it.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -157,7 +158,7 @@ def write_backup(
         for part in parts:
             writer.write(part)
         for item in items:
-            writer.annex.write(*item)
+            writer.data_archive.write(*item)
         return writer.commit()
     except BaseException:
         writer.abort()
@@ -168,8 +169,8 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
     """Reads a whole backup, checks it, and returns its summary. Raises: StorageError."""
     disk = disk or SystemDisk()
     info = _check_store(disk, path)
-    with closing(Annex(disk, path)) as annex:
-        annex.check()
+    with closing(DataArchive(disk, path)) as data_archive:
+        data_archive.check()
     return info
 
 
@@ -189,7 +190,7 @@ def _check_store(disk: Disk, path: Path) -> BackupInfo:
 
 
 def store_in_backup(file: Path) -> KvStateMachine:
-    """Returns the key-value state machine in a backup, without checking the annex. Raises: StorageError."""
+    """Returns a backup's state machine, without checking the data archive. Raises: StorageError."""
     _, machine, _ = _read(SystemDisk(), file)
     return machine
 
@@ -273,7 +274,7 @@ def _read_file_header(disk: Disk, path: Path) -> FileHeader:
 def _store_end(disk: Disk, path: Path) -> int | None:
     """Returns the offset at which the store ends, or None if that is the end of the file.
 
-    The annex may follow the store, or the SHA-256 that etcdctl appends.
+    The data archive may follow the store, or the SHA-256 that etcdctl appends.
     """
     if (length := snapshot_length(disk, path)) is not None:
         return length

@@ -30,9 +30,9 @@ from orchestra.store.replication.backups.backup import BackupInfo, backup_parts,
 from orchestra.store.replication.raft_loop.applier import decode_command
 from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, DataDirectory
 
-# Takes the restored machine, and yields the files for the annex as (file name, data, error message). The
-# message is "" unless the data could not be read.
-AnnexItems = Callable[[KvStateMachine], Iterable[tuple[str, bytes, str]]]
+# Takes the restored machine, and yields the files for the data archive as (file name, data, error message).
+# The message is "" unless the data could not be read.
+DataArchiveItems = Callable[[KvStateMachine], Iterable[tuple[str, bytes, str]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +47,11 @@ class OfflineBackup:
 
 
 def save_offline(
-    data_dir: Path, file: Path, disk: Disk | None = None, items: AnnexItems | None = None
+    data_dir: Path, file: Path, disk: Disk | None = None, items: DataArchiveItems | None = None
 ) -> OfflineBackup:
     """Writes a backup of `data_dir` to `file`. `disk`, if given, replaces the real file system for `file`.
 
-    `items` provides the contents of the annex.
+    `items` provides the contents of the data archive.
 
     Raises: StorageError if the directory is in use, is damaged, has another format or is no data directory,
     or if the file cannot be written.
@@ -68,8 +68,8 @@ def save_offline(
             raise StorageError(
                 f"{data_dir}: the log of {identity.name} is empty; save from another master's data directory"
             )
-        annex = items(machine) if items else ()
-        info = write_backup(backup_parts(identity, metadata, snapshot(machine)), file, disk, annex)
+        archive = items(machine) if items else ()
+        info = write_backup(backup_parts(identity, metadata, snapshot(machine)), file, disk, archive)
         last_known_commit = directory.hard_state.commit
         return OfflineBackup(info, identity.name, uncommitted=metadata.index - last_known_commit)
     finally:

@@ -13,7 +13,7 @@ from orchestra.master.backups.encryption import (
     file_key,
 )
 from orchestra.security.pki.encryption import OVERHEAD_BYTES
-from orchestra.store.persistence.backup_archive import AnnexWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.persistence.errors import Damaged, StorageError
 
 KEYS = [bytes([number]) * 32 for number in range(3)]
@@ -49,9 +49,9 @@ def test_segments_cannot_be_dropped_moved_or_repeated(order, tmp_path):
     magic, _, rest = file.read_bytes().partition(b"\n")
     length = SEGMENT_BYTES + OVERHEAD_BYTES
     file.write_bytes(magic + b"\n" + b"".join(rest[index * length :][:length] for index in order))
-    annex = AnnexWriter(file)
-    annex.write("any", b"")
-    annex.close()
+    archive = DataArchiveWriter(file)
+    archive.write("any", b"")
+    archive.close()
     with pytest.raises(Damaged):
         decrypt(file, key, tmp_path / "plain")
 
