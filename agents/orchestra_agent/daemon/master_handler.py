@@ -29,7 +29,7 @@ class MasterHandler:
         parts.updates.start_session()
         self._must_start_route_list = parts.ingress.actor is None
         if parts.ingress.actor is not None:
-            parts.ingress.actor.pieces.start_list()
+            parts.ingress.actor.route_entries.start_list()
         parts.waker.start_session()
         register = parts.status.register(parts.instance, parts.registry.reports())
         register.has_vpn_config = parts.vpn.actor is not None and parts.vpn.actor.has_config
@@ -100,7 +100,7 @@ class MasterHandler:
             return pending
         if self._must_start_route_list:
             self._must_start_route_list = False
-            ingress.pieces.start_list()
+            ingress.route_entries.start_list()
         return ingress.handle(orders, pending)
 
     def handle_drained(self, uid: str) -> None:

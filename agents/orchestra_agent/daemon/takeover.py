@@ -37,7 +37,7 @@ async def take_over_features(parts: AgentParts, stored: StoredState) -> None:
     if (data_dir / DELETED_PODS_FOLDER).exists():
         await parts.kept_logs.get()
     if stored.ingress or any(is_ingress_proxy(each.pod) for each in parts.registry):
-        (await parts.ingress.get()).pieces.handle(wire.Orders.FromString(stored.ingress))
+        (await parts.ingress.get()).route_entries.handle(wire.Orders.FromString(stored.ingress))
     parts.has_recovered.set()
     # The first update from a master rewrites the nftables rules, which must then have the published ports.
     await parts.update_published_ports()

@@ -3,9 +3,8 @@
 These controllers put routes into `Edge.table`, and `Edge.run` sends the table's changes to each node that
 runs the proxy.
 
-A *source* is an object that defines routes, such as an Ingress. Its name is KIND/NAMESPACE/NAME. A *piece* is
-the part of the table that one update carries: one front, one certificate, or one host name with the merged
-rules of all sources.
+A *source* is an object that defines routes, such as an Ingress. Its name is KIND/NAMESPACE/NAME. One update
+carries one entry of the table: a front, a certificate, or a host name with the merged rules of all sources.
 """
 
 import asyncio
@@ -19,7 +18,7 @@ from orchestra.control.controllers.framework.contract import ControllerContext, 
 from orchestra.control.edge.front_services import FrontServices
 from orchestra.control.edge.proxies import Proxies
 from orchestra.control.edge.proxy_options import follow_proxy_options
-from orchestra.control.edge.route_table import PieceChange, RouteTable, piece_removal
+from orchestra.control.edge.route_table import EntryChange, RouteTable, entry_removal
 from orchestra.control.edge.tls_secrets import TlsSecrets
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.pb import agent_v1_pb2 as agent
@@ -27,7 +26,7 @@ from orchestra.store.informer import Informer
 
 P = ParamSpec("P")
 
-# Limits the pieces plus their rules in one `take_changes` call, so that it blocks only for some milliseconds.
+# Limits the entries plus their rules in one `take_changes` call, so that it blocks only for milliseconds.
 _WORK_PER_STEP: Final = 1000
 
 
@@ -50,8 +49,8 @@ class CallbackSignal(Generic[P]):
             subscriber(*args, **kwargs)
 
 
-def _encode_update(change: PieceChange) -> bytes:
-    update = agent.Order(object=agent.OrderedObject(route=change.piece), removed=change.removed)
+def _encode_update(change: EntryChange) -> bytes:
+    update = agent.Order(object=agent.OrderedObject(route=change.encoded_entry), removed=change.removed)
     return agent.Orders(orders=[update]).SerializeToString()
 
 
@@ -75,7 +74,7 @@ class Edge(Actor):
         self._has_changes = asyncio.Event()
         self._is_flushed = asyncio.Event()
         self._is_flushed.set()
-        # The encoded update of each piece that was sent to the nodes, by `PieceChange.key`. Certificates are
+        # The encoded update of each entry that was sent to the nodes, by `EntryChange.key`. Certificates are
         # kept separately, because a node must get them before the hosts and fronts that refer to them.
         self._sent_certificates: dict[Hashable, bytes] = {}
         self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
@@ -94,7 +93,7 @@ class Edge(Actor):
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
-        feed.pieces_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
+        feed.entries_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
 
     async def wait_flushed(self) -> None:
         """Waits until all changes of the table have been queued in the outboxes of the nodes."""
@@ -141,8 +140,8 @@ class Edge(Actor):
         """Returns the updates that give a node the whole table, with the certificates first."""
         return self._sent_certificates | self._sent_hosts_and_fronts
 
-    def _send(self, changes: Iterable[PieceChange]) -> None:
-        """Queues the changes for all proxy nodes, except for pieces that the nodes already have."""
+    def _send(self, changes: Iterable[EntryChange]) -> None:
+        """Queues the changes for all proxy nodes, except for entries that the nodes already have."""
         certificate_updates: dict[Hashable, bytes] = {}
         other_updates: dict[Hashable, bytes] = {}
         for change in changes:
@@ -183,6 +182,6 @@ class Edge(Actor):
                 for key in (*self._sent_hosts_and_fronts, *self._sent_certificates)
                 if isinstance(key, tuple)
             )
-            removals: dict[Hashable, bytes] = {key: _encode_update(piece_removal(key)) for key in keys}
+            removals: dict[Hashable, bytes] = {key: _encode_update(entry_removal(key)) for key in keys}
             for outbox in outboxes:
                 outbox.push_all(removals)

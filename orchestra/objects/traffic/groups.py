@@ -28,7 +28,7 @@ class PolicyUpdate(NamedTuple):
     # Identifies the policy, group or member. A later update with the same key supersedes an earlier one.
     key: Hashable
     # A serialized wire.Piece, which is the protobuf message for one such update.
-    piece: bytes
+    encoded_entry: bytes
     # True for a removal; False for an addition or a replacement.
     removed: bool = False
 
@@ -252,9 +252,9 @@ class GroupTracker:
             group.members[member] = None
         if group.nodes:
             # `Piece.members` adds or removes only the listed members, whereas `Piece.group` replaces all.
-            piece = wire.Piece(members=wire.Group(id=group.id))
-            piece.members.MergeFromString(member)
-            self._send(group.nodes, PolicyUpdate((group.id, member), piece.SerializeToString(), removed))
+            entry = wire.Piece(members=wire.Group(id=group.id))
+            entry.members.MergeFromString(member)
+            self._send(group.nodes, PolicyUpdate((group.id, member), entry.SerializeToString(), removed))
 
 
 def _namespace_selector(group: _Group) -> Selector | None:

@@ -131,8 +131,8 @@ class NodePolicyTracker:
             key = name[0], selector_from(compiled.policy.pod_selector)
             if key not in self._selections:
                 yield from self._add_selection(*key)
-            piece = wire.Piece(policy=compiled.policy).SerializeToString(deterministic=True)
-            new = _Policy(compiled, PolicyUpdate(("policy", *name), piece), self._selections[key])
+            entry = wire.Piece(policy=compiled.policy).SerializeToString(deterministic=True)
+            new = _Policy(compiled, PolicyUpdate(("policy", *name), entry), self._selections[key])
             yield from self._acquire_groups(new, new.selection.pod_counts)
             self._policies[name] = new.selection.policies[name] = new
             self._send_policy(new, new.selection.pod_counts)
@@ -210,7 +210,7 @@ class NodePolicyTracker:
         )
 
 
-def pieces_for(
+def entries_for(
     node: str,
     policies: Iterable[networking.NetworkPolicy],
     pods: Iterable[core.Pod],
@@ -230,4 +230,4 @@ def pieces_for(
     )
     # Exhaust all generators.
     deque(chain.from_iterable(changes), maxlen=0)
-    return [wire.Piece.FromString(update.piece) for update in tracker.updates_for(node)]
+    return [wire.Piece.FromString(update.encoded_entry) for update in tracker.updates_for(node)]

@@ -109,10 +109,10 @@ async def test_life_of_a_gateway(world):
             [parent] = (await status(world, "HTTPRoute", "r", bool))["parents"]
             assert said(parent["conditions"])["ResolvedRefs"] == "False/BackendNotFound"
             await status(world, "Gateway", "g", lambda found: found["listeners"][0]["attachedRoutes"] == 1)
-            revision, pieces = await world.settle(), feed.snapshot("n1")
+            revision, entries = await world.settle(), feed.snapshot("n1")
 
         async with leading(world) as (_, feed):
-            assert feed.snapshot("n1") == pieces
+            assert feed.snapshot("n1") == entries
             assert await world.settle() == revision
             feed.record_report("n1", report)
             assert await world.settle() == revision

@@ -12,15 +12,15 @@ async def serve(rig: Rig, *objects, default_certificate: bytes = b"") -> list[Pr
 
     The other objects are Secrets, ConfigMaps and Services. `rig.services(NAME)` gives default/NAME:80 an endpoint.
     """
-    pieces, problems = translate_all(*objects, fronts=(PLAIN, SECURE))
-    fronts: list[routes.Front] = [each.front for each in pieces if each.HasField("front")]
-    certificates = {it.certificate.name: it.certificate.pem for it in pieces if it.HasField("certificate")}
+    entries, problems = translate_all(*objects, fronts=(PLAIN, SECURE))
+    fronts: list[routes.Front] = [each.front for each in entries if each.HasField("front")]
+    certificates = {it.certificate.name: it.certificate.pem for it in entries if it.HasField("certificate")}
     if default_certificate:
         certificates["default"] = default_certificate
         next(each for each in fronts if each.tls).default_certificate = "default"
     refused = await rig.apply(
         listeners={f.name: FrontListener(f, (("127.0.0.1", rig.ports[f.name]),)) for f in fronts},
-        hosts={host_key(each.host): each.host for each in pieces if each.HasField("host")},
+        hosts={host_key(each.host): each.host for each in entries if each.HasField("host")},
         certificates=certificates,
     )
     return problems + [Problem("RefusedByProxy", why) for why in refused.values()]

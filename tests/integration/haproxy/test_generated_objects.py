@@ -29,9 +29,9 @@ REQUESTS = (
 )
 
 
-async def serve(rig: Rig, pieces: list[routes.Piece]) -> dict[str, str]:
-    """Applies the pieces, with one endpoint for all Services. Returns what the agent refuses."""
-    desired = targets.desired_config(pieces)
+async def serve(rig: Rig, entries: list[routes.Piece]) -> dict[str, str]:
+    """Applies the entries, with one endpoint for all Services. Returns what the agent refuses."""
+    desired = targets.desired_config(entries)
     endpoint = await rig.endpoint("any")
     for listener in desired.listeners.values():
         if listener.front.options.access_log.syslog_address:
@@ -91,14 +91,14 @@ async def check_objects(rig: Rig, choices: Choices) -> None:
 
     for namespace in TENANTS:
         objects += tenant_objects(choices, namespace)
-    pieces, _ = translate_all(*objects, fronts=targets.FRONTS)
+    entries, _ = translate_all(*objects, fronts=targets.FRONTS)
     for number in range(3):
-        pieces += (routes.Piece(host=it) for it in route_hosts(choices, f"a.r{number}.test", "nodes/80"))
-    refused = await serve(rig, pieces)
+        entries += (routes.Piece(host=it) for it in route_hosts(choices, f"a.r{number}.test", "nodes/80"))
+    refused = await serve(rig, entries)
     assert before == (is_asked and (await rig.ask(targets.BYSTANDER_HOST)).served_by)
     # Whatever the policies, new endpoints need no reload.
     workers = rig.workers()
-    await serve(rig, pieces)
+    await serve(rig, entries)
     assert rig.workers() <= workers
     answered = await responses(rig)
     if not choices.awkward_percent:
@@ -109,12 +109,12 @@ async def check_objects(rig: Rig, choices: Choices) -> None:
 
 
 async def check_messages(rig: Rig, choices: Choices) -> None:
-    pieces = targets.generated_pieces(choices, [f"{each}.test" for each in TENANTS])
-    for piece in pieces[: len(targets.FRONTS)]:
+    entries = targets.generated_entries(choices, [f"{each}.test" for each in TENANTS])
+    for entry in entries[: len(targets.FRONTS)]:
         # With these options, the rig's client could not reach even a plain route.
         for name in ("proxy_protocol", "header_timeout_ms", "body_timeout_ms"):
-            piece.front.options.ClearField(name)
-    await serve(rig, [*pieces, routes.Piece(host=host(targets.BYSTANDER_HOST, rule("", "web")))])
+            entry.front.options.ClearField(name)
+    await serve(rig, [*entries, routes.Piece(host=host(targets.BYSTANDER_HOST, rule("", "web")))])
     assert (await rig.ask(targets.BYSTANDER_HOST)).served_by == "any"
     await responses(rig)
 

@@ -67,8 +67,8 @@ class Node:
             self.sets = stack.enter_context(installer.connect())
         self.installer = None
 
-    def take(self, piece, removed=False):
-        self.catalog.apply([wire.Order(object={"policy": piece}, removed=removed)])
+    def take(self, entry, removed=False):
+        self.catalog.apply([wire.Order(object={"policy": entry}, removed=removed)])
 
     def sync(self, *, rebuild=False):
         with netns.entered(self.namespace):

@@ -34,7 +34,7 @@ from orchestra_agent.network.ingress.pod import ProxyPod
 from orchestra_agent.network.ingress.ports import PortAssignment
 from orchestra_agent.network.ingress.protected_destinations import withhold_protected_destinations
 from orchestra_agent.network.ingress.protected_pods import may_lead_to_other_pods, withhold_protected_pods
-from orchestra_agent.network.ingress.route_pieces import RoutePieces
+from orchestra_agent.network.ingress.route_entries import RouteEntries
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
@@ -69,7 +69,7 @@ class IngressManager(Actor):
         record: Callable[[None, RecordEvent], None],
     ) -> None:
         # Falsy while there are no routes.
-        self.pieces = RoutePieces()
+        self.route_entries = RouteEntries()
         self._context = context
         self._registry = registry
         self._network = network
@@ -131,17 +131,17 @@ class IngressManager(Actor):
         That task waits until the proxy has applied the batch, and also for `pending`, which is the caller's
         task that puts the batch's changes of Services into effect, if there are any.
         """
-        if not self.pieces:
+        if not self.route_entries:
             self._starting_since = self._now()
-        has_changed = self.pieces.handle(orders)
+        has_changed = self.route_entries.handle(orders)
         if has_changed:
-            self._save_routes(self.pieces.dump if self.pieces else None)
+            self._save_routes(self.route_entries.dump if self.route_entries else None)
             self._changed()
-        if self.pieces.is_listing:
+        if self.route_entries.is_listing:
             # The master sends a full list of Services and routes after each connect. Some routes are missing
             # so far. `is_synced` means that everything else has arrived. A newly elected leader may send its
             # routes much later, because it has to compute them first.
-            if self.pieces.is_synced and self._is_current:
+            if self.route_entries.is_synced and self._is_current:
                 # Meanwhile the proxy keeps its old routes, but must follow changes of their endpoints.
                 return self._progress.task_until_applied(pending)
             return pending
@@ -153,7 +153,7 @@ class IngressManager(Actor):
     def _service_changed(self, key: ServiceKey) -> None:
         if self._endpoints.forget(key):
             self._changed()
-        elif self.pieces.protected and may_lead_to_other_pods(self._network.catalog, key):
+        elif self.route_entries.protected and may_lead_to_other_pods(self._network.catalog, key):
             # A route may name this Service's cluster IP, and so reach protected pods through it.
             self._changed()
 
@@ -178,12 +178,12 @@ class IngressManager(Actor):
                     else:
                         pause = min(max((self._now() - self._starting_since) / 10, _FAST_TICK_S), _TICK_S)
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(pause if self.pieces else None):
+                    async with asyncio.timeout(pause if self.route_entries else None):
                         await self._wake.wait()
 
     async def _reconcile(self) -> bool:
         """Reconciles once. Returns False if it should be repeated soon, for example while a pod starts."""
-        if not self.pieces:
+        if not self.route_entries:
             if self._is_current:
                 await self._stop()
             return True
@@ -267,7 +267,7 @@ class IngressManager(Actor):
             self._wake.set()
 
     async def _prepare(self, pod: ProxyPod) -> None:
-        if not self.pieces:
+        if not self.route_entries:
             raise OSError("the node has no routes")
         # No proxy runs, so nothing is newer than the routes that this agent has.
         self._is_current = True
@@ -336,14 +336,14 @@ class IngressManager(Actor):
 
     async def _choose_ports(self, *, is_bound: bool) -> PortAssignment:
         """Chooses the port of each front. `is_bound` means that a proxy listens on the confirmed ports."""
-        fronts = self.pieces.fronts.values()
+        fronts = self.route_entries.fronts.values()
         address = self._context.node.address
         return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
 
     def _desired_config(self, pod: ProxyPod, assignment: PortAssignment) -> DesiredConfig:
         """Returns the desired configuration of one of the pods."""
         network = self._network
-        pieces = self.pieces
+        route_entries = self.route_entries
         layout = self._network.pods.layout
         # Without a pod network, pods on other nodes are reached through node ports on those nodes.
         nodes = () if layout else tuple(network.topology.nodes.values())
@@ -364,19 +364,19 @@ class IngressManager(Actor):
             families = layout.families if layout and not netns.pod_network.is_rootless else ()
             self._desired_inputs = inputs
             self._desired = DesiredConfig(
-                listeners(pieces.fronts, assignment),
-                dict(pieces.hosts),
-                dict(pieces.certificates),
-                self._endpoints.refresh(pieces.backends, self._node_facts),
+                listeners(route_entries.fronts, assignment),
+                dict(route_entries.hosts),
+                dict(route_entries.certificates),
+                self._endpoints.refresh(route_entries.backends, self._node_facts),
                 # The proxy connects to pods from these addresses, so that NetworkPolicies can recognize it.
                 sources=tuple(str(family.proxy_address) for family in families),
                 cluster_ranges=self._node_facts.cluster_ranges,
             )
             self._desired, self._withheld = withhold_protected_pods(
-                self._desired, pieces.protected, network.catalog, self._node_facts.domain
+                self._desired, route_entries.protected, network.catalog, self._node_facts.domain
             )
             self._desired, forbidden_subrequests = withhold_protected_destinations(
-                self._desired, pieces.protected, network.catalog, self._node_facts.domain
+                self._desired, route_entries.protected, network.catalog, self._node_facts.domain
             )
             self._withheld |= forbidden_subrequests
             self._add_scale_to_zero()
@@ -388,7 +388,7 @@ class IngressManager(Actor):
         """Extends the desired configuration to hold the requests for Services that are scaled to zero."""
         catalog = self._network.catalog
         scalable_backends = (
-            scale_to_zero_backends(catalog, self.pieces.backends, self._node_facts.domain)
+            scale_to_zero_backends(catalog, self.route_entries.backends, self._node_facts.domain)
             if self._waker.is_used
             else {}
         )
@@ -422,7 +422,7 @@ class IngressManager(Actor):
         before, self._report = self._report, report
         if report != before:
             self._outbox.report_proxy(report.SerializeToString())
-            if self.pieces and report.problem != (before.problem if before else ""):
+            if self.route_entries and report.problem != (before.problem if before else ""):
                 self._record_event(reports.problem_event(self._node, report.problem))
 
     def _record_event(self, event: RecordEvent) -> None:

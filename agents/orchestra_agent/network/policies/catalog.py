@@ -75,7 +75,7 @@ class CompiledPolicy:
     # The rules by direction. It has a key for each direction in which the policy isolates pods.
     rules: Mapping[str, tuple[CompiledRule, ...]]
     # The serialized wire.Piece in which the policy arrived.
-    piece: bytes
+    encoded_entry: bytes
 
 
 class PodPolicies(NamedTuple):
@@ -149,21 +149,21 @@ class PolicyCatalog:
         unlisted_policies = set(self._policies) if is_snapshot else set()
         unlisted_groups = set(self._groups) if is_snapshot else set()
         for order in orders:
-            piece = wire.Piece.FromString(order.object.policy)
-            match piece.WhichOneof("piece"):
+            entry = wire.Piece.FromString(order.object.policy)
+            match entry.WhichOneof("piece"):
                 case "policy":
-                    name = piece.policy.namespace, piece.policy.name
+                    name = entry.policy.namespace, entry.policy.name
                     unlisted_policies.discard(name)
                     current = self._policies.get(name)
                     if order.removed:
                         self._set_policy(name, None)
-                    elif current is None or current.piece != order.object.policy:
-                        self._set_policy(name, _decode_policy(piece.policy, order.object.policy))
+                    elif current is None or current.encoded_entry != order.object.policy:
+                        self._set_policy(name, _decode_policy(entry.policy, order.object.policy))
                 case "group":
-                    unlisted_groups.discard(piece.group.id)
-                    self._set_group(piece.group.id, None if order.removed else _members(piece.group))
-                case "members" if piece.members.id in self._groups:
-                    self._change_members(piece.members.id, _members(piece.members), removed=order.removed)
+                    unlisted_groups.discard(entry.group.id)
+                    self._set_group(entry.group.id, None if order.removed else _members(entry.group))
+                case "members" if entry.members.id in self._groups:
+                    self._change_members(entry.members.id, _members(entry.members), removed=order.removed)
         for name in unlisted_policies:
             self._set_policy(name, None)
         for group in unlisted_groups:
@@ -173,12 +173,12 @@ class PolicyCatalog:
         """Serializes the catalog for the disk, as a list of Orders from which `apply` can restore it."""
         message = agent.Orders()
         for group_id, members in sorted(self._groups.items()):
-            piece = wire.Piece(group=wire.Group(id=group_id))
+            entry = wire.Piece(group=wire.Group(id=group_id))
             for address, protocol, port in sorted(members):
-                piece.group.members.add(address=address, protocol=protocol, port=port)
-            message.orders.add().object.policy = piece.SerializeToString()
+                entry.group.members.add(address=address, protocol=protocol, port=port)
+            message.orders.add().object.policy = entry.SerializeToString()
         for key in sorted(self._policies):
-            message.orders.add().object.policy = self._policies[key].piece
+            message.orders.add().object.policy = self._policies[key].encoded_entry
         return message.SerializeToString()
 
     def _set_policy(self, name: _Name, new: CompiledPolicy | None) -> None:
@@ -226,13 +226,15 @@ def _members(group: wire.Group) -> set[_Member]:
     return {(each.address, each.protocol, each.port) for each in group.members}
 
 
-def _decode_policy(policy: wire.Policy, piece: bytes) -> CompiledPolicy:
+def _decode_policy(policy: wire.Policy, encoded_entry: bytes) -> CompiledPolicy:
     rules = {}
     if policy.HasField("ingress"):
         rules[INGRESS] = tuple(map(_decode_rule, policy.ingress.rules))
     if policy.HasField("egress"):
         rules[EGRESS] = tuple(map(_decode_rule, policy.egress.rules))
-    return CompiledPolicy(policy.namespace, policy.name, selector_from(policy.pod_selector), rules, piece)
+    return CompiledPolicy(
+        policy.namespace, policy.name, selector_from(policy.pod_selector), rules, encoded_entry
+    )
 
 
 def _decode_rule(rule: wire.Rule) -> CompiledRule:

@@ -301,7 +301,9 @@ class PolicyFeed:
     def _send(self, nodes: Collection[str], update: "PolicyUpdate") -> None:
         """Queues an update at the front of the nodes' outboxes, so that it arrives before any queued pod."""
         if sessions := [session for node in nodes if (session := self._sessions.get(node)) is not None]:
-            sent = agent.Order(object=agent.OrderedObject(policy=update.piece), removed=update.removed)
+            sent = agent.Order(
+                object=agent.OrderedObject(policy=update.encoded_entry), removed=update.removed
+            )
             entry = agent.Orders(orders=[sent]).SerializeToString()
             for session in sessions:
                 # This replaces any update for the same policy, group or member that is still in the outbox.

@@ -1,10 +1,10 @@
 """Sends the HTTP routes of Ingresses and Gateways to the agents, and keeps their proxies' status reports.
 
-The *model* is the routing configuration of the whole cluster. It is sent in *pieces*, so that a change does
-not resend all of it.
+The *model* is the routing configuration of the whole cluster. It is sent entry by entry, so that a change
+does not resend all of it.
 
 The package `orchestra.control.edge` computes the model, and sets the callbacks of `RouteFeed`. It is imported
-only if the cluster has routes, so this module must not import it, and treats pieces and reports as bytes.
+only if the cluster has routes, so this module must not import it, and treats entries and reports as bytes.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ def _pending_marker(*, removed: bool) -> bytes:
 
 
 # The marker `routes_pending` takes the place of the routes in a snapshot while the model is incomplete. It
-# tells the agent to keep its current routes. The marker's removal follows the last piece, and tells the agent
+# tells the agent to keep its current routes. The marker's removal follows the last entry, and tells the agent
 # that it has them all. The two strings are arbitrary outbox keys.
 _PENDING: Final[Mapping[Hashable, bytes]] = {"routes pending": _pending_marker(removed=False)}
 _COMPLETE: Final[Mapping[Hashable, bytes]] = {"routes complete": _pending_marker(removed=True)}
@@ -41,8 +41,8 @@ class RouteFeed:
         # model, and calls `complete`.
         self.completed = asyncio.Event()
         self.completed.set()
-        # Returns the encoded updates of all pieces that a node needs, by their outbox keys.
-        self.pieces_for: Callable[[str], Mapping[Hashable, bytes]] = lambda node: {}
+        # Returns the encoded updates of all entries that a node needs, by their outbox keys.
+        self.entries_for: Callable[[str], Mapping[Hashable, bytes]] = lambda node: {}
         # Each node's last encoded ProxyReport. It outlives the session, since the proxy keeps running.
         self.reports: dict[str, bytes] = {}
         # Called with a node's name when its report has changed.
@@ -50,17 +50,17 @@ class RouteFeed:
 
     def snapshot(self, node: str) -> Mapping[Hashable, bytes]:
         """Returns the updates for a newly connected agent."""
-        return self.pieces_for(node) if self.completed.is_set() else _PENDING
+        return self.entries_for(node) if self.completed.is_set() else _PENDING
 
     def complete(self) -> None:
         """Marks the model as complete, and sends it to the agents that have connected in the meantime."""
         self.completed.set()
         for session in self._sessions:
             if session.outbox.has_begun:
-                session.outbox.push_all({**self.pieces_for(session.node), **_COMPLETE})
+                session.outbox.push_all({**self.entries_for(session.node), **_COMPLETE})
 
     def outbox(self, node: str) -> Outbox | None:
-        """Returns the outbox for a node's changed pieces, or None until the node has been sent the model."""
+        """Returns the outbox for a node's changed entries, or None until the node has been sent the model."""
         session = self._sessions.get(node)
         return session.outbox if session and session.outbox.has_begun and self.completed.is_set() else None
 

@@ -6,9 +6,9 @@ proxies. The terms are those of `routes_v1.proto`:
 - A source is an object that defines routes. Its name is KIND/NAMESPACE/NAME.
 - A front is a listening port of the proxies: either on every node's address, or on one Gateway's address.
 - A host is the list of rules for one host name at one front. Several sources may contribute to it.
-- A piece is the unit in which the table is sent: one front, one host or one certificate.
+- The table is sent entry by entry: one front, one host or one certificate.
 
-A change marks only the pieces that it affects, and `take_changes()` merges only those. Rules are stored in
+A change marks only the entries that it affects, and `take_changes()` merges only those. Rules are stored in
 their protobuf encoding, so merging a host needs only a sort and a concatenation.
 """
 
@@ -25,16 +25,16 @@ from orchestra.control.edge.route_table.sources import (
     node_front_name,
     parent_wildcard,
 )
-from orchestra.control.edge.route_table.table import PieceChange, RouteTable, piece_removal
+from orchestra.control.edge.route_table.table import EntryChange, RouteTable, entry_removal
 
 __all__ = [
     "BACKEND_PROTOCOLS",
     "BYTES_PER_HOSTNAME_MAX",
     "RULES_PER_HOSTNAME_MAX",
+    "EntryChange",
     "HostKey",
     "HostPart",
     "Overlap",
-    "PieceChange",
     "Precedence",
     "Protection",
     "RankedRule",
@@ -42,8 +42,8 @@ __all__ = [
     "RouteTable",
     "SourceRoutes",
     "Tier",
+    "entry_removal",
     "node_front_name",
     "parent_wildcard",
-    "piece_removal",
     "rank_rule",
 ]

@@ -16,7 +16,7 @@ from orchestra.control.edge.route_table.sources import HostKey, HostPart, RouteC
 from orchestra.objects.network.path_patterns import RuleOutline, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 
-# The limits for one host name at one front. They keep a piece far below the size limit of a gRPC message.
+# The limits for one host name at one front. They keep an entry far below the size limit of a gRPC message.
 RULES_PER_HOSTNAME_MAX: Final = 10_000
 BYTES_PER_HOSTNAME_MAX: Final = 2 * 1024 * 1024
 # A rule takes as much of the first limit as this many bytes take of the second.

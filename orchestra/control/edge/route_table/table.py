@@ -1,4 +1,4 @@
-"""Holds the routes of all sources, and returns the pieces that have changed."""
+"""Holds the routes of all sources, and returns the entries that have changed."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Set
@@ -17,24 +17,24 @@ from orchestra.control.edge.route_table.tenancy import Arbitration, Parts, arbit
 from orchestra.pb import routes_v1_pb2 as routes
 
 
-class PieceChange(NamedTuple):
-    """A changed piece. Its key is a HostKey, ("front", NAME) or ("certificate", NAME)."""
+class EntryChange(NamedTuple):
+    """A changed entry. Its key is a HostKey, ("front", NAME) or ("certificate", NAME)."""
 
     key: tuple[object, ...]
     # An encoded Piece.
-    piece: bytes
+    encoded_entry: bytes
     removed: bool = False
 
 
-def piece_removal(key: tuple[object, ...]) -> PieceChange:
-    """Returns the change that removes the piece with this key."""
+def entry_removal(key: tuple[object, ...]) -> EntryChange:
+    """Returns the change that removes the entry with this key."""
     if isinstance(key, HostKey):
-        piece = routes.Piece(host=routes.Host(front=key.front, name=key.name, one_label=key.one_label))
+        entry = routes.Piece(host=routes.Host(front=key.front, name=key.name, one_label=key.one_label))
     elif key[0] == "front":
-        piece = routes.Piece(front=routes.Front(name=str(key[1])))
+        entry = routes.Piece(front=routes.Front(name=str(key[1])))
     else:
-        piece = routes.Piece(certificate=routes.Certificate(name=str(key[1])))
-    return PieceChange(key, piece.SerializeToString(), removed=True)
+        entry = routes.Piece(certificate=routes.Certificate(name=str(key[1])))
+    return EntryChange(key, entry.SerializeToString(), removed=True)
 
 
 # Sorts sources from the oldest: (creation time, NAMESPACE/NAME, KIND/NAMESPACE/NAME).
@@ -86,7 +86,7 @@ class RouteTable:
         self.seniority = Seniority()
         # The contributions to each changed host as they were when it was last merged.
         self._merged_parts: dict[HostKey, dict[_AgeKey, HostPart]] = {}
-        # The pieces that `take_changes()` has yet to return. These dictionaries serve as ordered sets.
+        # The entries that `take_changes()` has yet to return. These dictionaries serve as ordered sets.
         self._new_certificates: dict[str, None] = {}
         self._changed_fronts: dict[str, None] = {}
         self._changed_hosts: dict[HostKey, None] = {}
@@ -175,7 +175,7 @@ class RouteTable:
             self._replace(before, SourceRoutes(source, before.created))
 
     def _replace(self, before: SourceRoutes | None, after: SourceRoutes) -> None:
-        """Updates the indexes for a changed source, and marks the affected pieces as changed."""
+        """Updates the indexes for a changed source, and marks the affected entries as changed."""
         if before is None:
             before = SourceRoutes(after.source, after.created)
         old_age = _age_key(before)
@@ -227,28 +227,28 @@ class RouteTable:
             self._new_certificates or self._changed_fronts or self._changed_hosts or self._unused_certificates
         )
 
-    def take_changes(self, work: int) -> list[PieceChange]:
-        """Returns the next batch of changes, with roughly at most `work` pieces and rules in total.
+    def take_changes(self, work: int) -> list[EntryChange]:
+        """Returns the next batch of changes, with roughly at most `work` entries and rules in total.
 
-        A returned piece may be the same as before. A certificate is added before the pieces that refer to it,
-        and removed after them.
+        A returned entry may be the same as before. A certificate is added before the entries that refer to
+        it, and removed after them.
         """
         changes = []
         for name in tuple(self._new_certificates)[:work]:
             del self._new_certificates[name]
-            piece = routes.Piece(certificate=self._certificates[name])
-            changes.append(PieceChange(("certificate", name), piece.SerializeToString()))
+            entry = routes.Piece(certificate=self._certificates[name])
+            changes.append(EntryChange(("certificate", name), entry.SerializeToString()))
         if self._new_certificates:
             return changes
         for name in self._changed_fronts:
             if (front := self.front(name)) is not None:
-                piece = routes.Piece(front=front)
+                entry = routes.Piece(front=front)
                 if self._proxy_options.ByteSize():
-                    piece.front.options.CopyFrom(self._proxy_options)
-                changes.append(PieceChange(("front", name), piece.SerializeToString()))
+                    entry.front.options.CopyFrom(self._proxy_options)
+                changes.append(EntryChange(("front", name), entry.SerializeToString()))
             else:
                 del self._fronts[name]
-                changes.append(piece_removal(("front", name)))
+                changes.append(entry_removal(("front", name)))
         self._changed_fronts.clear()
         for key in tuple(self._changed_hosts)[:work]:
             if work > 0:
@@ -259,7 +259,7 @@ class RouteTable:
             for name in self._unused_certificates:
                 if not self._certificate_references[name]:
                     del self._certificate_references[name], self._certificates[name]
-                    changes.append(piece_removal(("certificate", name)))
+                    changes.append(entry_removal(("certificate", name)))
             self._unused_certificates.clear()
         return changes
 
@@ -272,12 +272,12 @@ class RouteTable:
         sign_in_paths = self._sign_in_paths.get(key.name, ())
         return arbitrate(key, parts, _by_age(before), sign_in_paths, self.seniority.lists.get(key, ()))
 
-    def _merge(self, key: HostKey) -> PieceChange:
+    def _merge(self, key: HostKey) -> EntryChange:
         """Merges a changed host, and updates its conflicts. A host without sources is removed."""
         parts = self._hosts[key]
         arbitration = self._arbitrate(key)
         self.seniority.record(key, arbitration.arrivals)
-        piece, conflicts = merge_host_parts(key, arbitration.parts)
+        entry, conflicts = merge_host_parts(key, arbitration.parts)
         for source, found in arbitration.conflicts.items():
             conflicts[source] = [*conflicts.get(source, ()), *found]
         for source in dict.fromkeys((*self._losing_sources.pop(key, ()), *conflicts)):
@@ -292,7 +292,7 @@ class RouteTable:
         if conflicts:
             self._losing_sources[key] = list(conflicts)
         if parts:
-            return PieceChange(key, piece)
+            return EntryChange(key, entry)
         del self._hosts[key], self._keys_by_name[key.name][key]
         if not self._keys_by_name[key.name]:
             del self._keys_by_name[key.name]
@@ -300,4 +300,4 @@ class RouteTable:
             self._names_by_wildcard[wildcard].remove(key.name)
             if not self._names_by_wildcard[wildcard]:
                 del self._names_by_wildcard[wildcard]
-        return piece_removal(key)
+        return entry_removal(key)

@@ -164,10 +164,10 @@ class Agent:
             report.sockets.add(uid=uid, listening=[{"address": it[0], "port": int(it[2])} for it in parts])
         hub.usage_queries.answered(report)
 
-    def _take(self, piece, removed):
-        unguard_rules(piece.host)
-        kind = piece.WhichOneof("piece")
-        value, held = getattr(piece, kind), getattr(self, f"{kind}s")
+    def _take(self, entry, removed):
+        unguard_rules(entry.host)
+        kind = entry.WhichOneof("piece")
+        value, held = getattr(entry, kind), getattr(self, f"{kind}s")
         key = (value.front, value.name, value.one_label) if kind == "host" else value.name
         self.orders.append((key, removed))
         if self._listed is not None:

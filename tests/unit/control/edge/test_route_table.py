@@ -23,21 +23,21 @@ def rule(source, value, kind="PREFIX", tier=Tier.ROUTE, **more):
     return rank_rule(routes.Rule(source=source, path={"type": kind, "value": value}, **more), tier)
 
 
-def drain(table, pieces, work=1000):
-    """Applies the table's changes. No piece may ever name a certificate that has yet to come."""
+def drain(table, entries, work=1000):
+    """Applies the table's changes. No entry may ever name a certificate that has yet to come."""
     while table.has_changes:
         for change in table.take_changes(work):
             if change.removed:
-                pieces.pop(change.key, None)
+                entries.pop(change.key, None)
             else:
-                pieces[change.key] = routes.Piece.FromString(change.piece)
-                unguard_rules(pieces[change.key].host)
+                entries[change.key] = routes.Piece.FromString(change.encoded_entry)
+                unguard_rules(entries[change.key].host)
             assert all(
-                ("certificate", each.host.certificate) in pieces
-                for each in pieces.values()
+                ("certificate", each.host.certificate) in entries
+                for each in entries.values()
                 if each.host.certificate
             )
-    return pieces
+    return entries
 
 
 def test_precedence():
@@ -110,7 +110,7 @@ def asked(draw):
 
 @given(st.lists(st.tuples(asked(), st.booleans(), st.booleans())))
 def test_any_history_ends_as_its_last_state_alone(steps):
-    table, pieces, last = RouteTable(), {}, {}
+    table, entries, last = RouteTable(), {}, {}
     for each, removes, drains in steps:
         if removes:
             table.remove(each.source)
@@ -119,11 +119,11 @@ def test_any_history_ends_as_its_last_state_alone(steps):
             table.put(each)
             last[each.source] = each
         if drains:
-            drain(table, pieces, work=1)
+            drain(table, entries, work=1)
     fresh = RouteTable()
     for each in last.values():
         fresh.put(each)
-    assert drain(table, pieces) == drain(fresh, {})
+    assert drain(table, entries) == drain(fresh, {})
     assert table.hosts_below("*.") == {key.name for each in last.values() for key in each.hosts}
     for name in "abc":
         assert sorted(table.sources_of(name)) == sorted(

@@ -22,7 +22,7 @@ from orchestra_agent.network.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
 # The product imports these lazily, and the fuzzer would then not instrument them.
 from orchestra_agent.network.ingress.haproxy.scripts import host_scripts, rule_scripts  # noqa: F401
 from orchestra_agent.network.ingress.haproxy.state import advance_state, fresh_state
-from orchestra_agent.network.ingress.route_pieces import RoutePieces
+from orchestra_agent.network.ingress.route_entries import RouteEntries
 from tests.unit.control.edge.ingress.translating import translate_all
 from tests.unit.control.edge.leader import ingress, service
 from tests.unit.fuzz.ingress_proxy import messages, syntax
@@ -53,10 +53,10 @@ def bystander_objects() -> list:
     return [service("web", "bystander"), ingress("plain", f"{BYSTANDER_HOST}/ web", namespace="bystander")]
 
 
-def desired_config(pieces: Iterable[routes.Piece]) -> DesiredConfig:
-    """Returns what an agent serves after it has received these pieces. Each Service has one endpoint."""
-    received = RoutePieces()
-    orders = [{"object": {"route": each.SerializeToString()}} for each in pieces]
+def desired_config(entries: Iterable[routes.Piece]) -> DesiredConfig:
+    """Returns what an agent serves after it has received these entries. Each Service has one endpoint."""
+    received = RouteEntries()
+    orders = [{"object": {"route": each.SerializeToString()}} for each in entries]
     received.handle(wire.Orders(orders=orders))
     return DesiredConfig(
         listeners={
@@ -74,10 +74,10 @@ def ingress_objects(data: bytes) -> ProxyPlan:
     others = [*administrator_objects(choices), *bystander_objects()]
     own = tenant_objects(choices, "tenant", foreign_host=BYSTANDER_HOST)
     before = desired_config(translate_all(*others, fronts=FRONTS)[0])
-    pieces, _ = translate_all(*others, *own, fronts=FRONTS)
+    entries, _ = translate_all(*others, *own, fronts=FRONTS)
     if choices.chance(30):
-        pieces += (routes.Piece(host=each) for each in route_hosts(choices, "route.test", FRONTS[0].name))
-    desired = desired_config(pieces)
+        entries += (routes.Piece(host=each) for each in route_hosts(choices, "route.test", FRONTS[0].name))
+    desired = desired_config(entries)
     plan = _checked_plan(choices, desired)
     # The master has accepted these rules, so the agent has to serve them.
     assert choices.awkward_percent or not unexpected_refusals(plan.refused), plan.refused
@@ -94,7 +94,7 @@ def ingress_objects(data: bytes) -> ProxyPlan:
 def route_messages(data: bytes) -> ProxyPlan:
     """The agent alone, which must trust no text of the master's."""
     choices = Choices(data)
-    return _checked_plan(choices, desired_config(generated_pieces(choices, ["tenant.test"])))
+    return _checked_plan(choices, desired_config(generated_entries(choices, ["tenant.test"])))
 
 
 def unexpected_refusals(refused: dict[str, str]) -> dict[str, str]:
@@ -103,7 +103,7 @@ def unexpected_refusals(refused: dict[str, str]) -> dict[str, str]:
     return {source: why for source, why in refused.items() if not why.startswith(conflicts)}
 
 
-def generated_pieces(choices: Choices, domains: Iterable[str]) -> list[routes.Piece]:
+def generated_entries(choices: Choices, domains: Iterable[str]) -> list[routes.Piece]:
     """Returns the fronts with any options, a certificate, and hosts in each domain."""
     options = messages.filled(choices, routes.ProxyOptions(), percent=choices.one_of((0, 20)))
     return [

@@ -42,8 +42,8 @@ def test_the_annotation_reaches_every_rule_and_says_when_the_cluster_overrides_i
     )
     web.metadata.annotations[ACCESS_LOG_ANNOTATION] = "true"
     fronts = routes.Front(name="nodes/80", port=80), routes.Front(name="nodes/443", port=443, tls=True)
-    pieces, problems = translate_all(web, service("web"), fronts=fronts)
-    assert ({rule.access_log for piece in pieces for rule in piece.host.rules}, problems) == ({True}, [])
+    entries, problems = translate_all(web, service("web"), fronts=fronts)
+    assert ({rule.access_log for entry in entries for rule in entry.host.rules}, problems) == ({True}, [])
     _, (problem,) = translate_all(web, service("web"), global_settings(disable_access_log="true"))
     assert "Only failed requests are logged" in problem.message
 

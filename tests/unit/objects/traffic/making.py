@@ -64,21 +64,21 @@ def node(number, why_not=""):
 
 
 class Receiver:
-    """Takes pieces as policies_v1.proto describes them, and says what they allow."""
+    """Takes entries as policies_v1.proto describes them, and says what they allow."""
 
     def __init__(self):
         self.policies, self.groups = {}, {}
 
     def take(self, encoded, removed=False):
-        piece = wire.Piece.FromString(encoded)
-        if piece.HasField("members"):
+        entry = wire.Piece.FromString(encoded)
+        if entry.HasField("members"):
             change = set.difference_update if removed else set.update
-            change(self.groups.get(piece.members.id, set()), _members(piece.members))
+            change(self.groups.get(entry.members.id, set()), _members(entry.members))
             return
-        if piece.HasField("group"):
-            table, key, value = self.groups, piece.group.id, _members(piece.group)
+        if entry.HasField("group"):
+            table, key, value = self.groups, entry.group.id, _members(entry.group)
         else:
-            table, key, value = self.policies, f"{piece.policy.namespace}/{piece.policy.name}", piece.policy
+            table, key, value = self.policies, f"{entry.policy.namespace}/{entry.policy.name}", entry.policy
         table[key] = value
         if removed:
             del table[key]

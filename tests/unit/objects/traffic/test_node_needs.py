@@ -6,7 +6,7 @@ from collections import defaultdict
 import pytest
 
 from orchestra.objects.traffic.compiling import compile_policy
-from orchestra.objects.traffic.node_needs import NodePolicyTracker, pieces_for
+from orchestra.objects.traffic.node_needs import NodePolicyTracker, entries_for
 from orchestra.objects.traffic.peers import Role
 from orchestra.objects.traffic.verdicts import PolicyEvaluator, Reason
 from orchestra.pb import policies_v1_pb2 as wire
@@ -39,8 +39,10 @@ class Cluster:
 
     def _send(self, nodes, order):
         for name in nodes:
-            self.received[name].take(order.piece, order.removed)
-            self.sent.append((name, wire.Piece.FromString(order.piece).WhichOneof("piece"), order.removed))
+            self.received[name].take(order.encoded_entry, order.removed)
+            self.sent.append(
+                (name, wire.Piece.FromString(order.encoded_entry).WhichOneof("piece"), order.removed)
+            )
 
     def do(self, steps):
         self.steps += sum(1 for _ in steps)
@@ -156,8 +158,8 @@ def test_after_any_changes_the_orders_agree_with_the_verdicts_and_with_a_fresh_s
     cluster.sweep_twice()
     for name in ("n1", "n2"):
         fresh = Receiver()
-        for piece in pieces_for(name, *cluster.objects):
-            fresh.take(piece.SerializeToString())
+        for entry in entries_for(name, *cluster.objects):
+            fresh.take(entry.SerializeToString())
         assert vars(fresh) == vars(cluster.received[name])
 
 

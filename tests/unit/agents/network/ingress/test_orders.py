@@ -1,4 +1,4 @@
-"""The node's pieces of routes, their endpoints, and how long orders wait for the proxy."""
+"""The node's route entries, their endpoints, and how long orders wait for the proxy."""
 
 import asyncio
 from dataclasses import replace
@@ -10,7 +10,7 @@ from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
 from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
-from orchestra_agent.network.ingress.route_pieces import RoutePieces
+from orchestra_agent.network.ingress.route_entries import RouteEntries
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.agents.network.samples import LAYOUT
 
@@ -24,64 +24,64 @@ def host(name, service="web"):
     return routes.Piece(host={"front": "nodes/80", "name": name, "rules": [{"backends": [backend]}]})
 
 
-def orders(*pieces, removed=False, synced=False):
-    encoded = (each if isinstance(each, bytes) else each.SerializeToString() for each in pieces)
+def orders(*entries, removed=False, synced=False):
+    encoded = (each if isinstance(each, bytes) else each.SerializeToString() for each in entries)
     listed = [wire.Order(removed=removed, object={"route": each}) for each in encoded]
     return wire.Orders(orders=listed, synced=synced)
 
 
 def test_the_list_of_a_new_leader_changes_nothing_that_is_the_same():
-    pieces = RoutePieces()
-    assert pieces.handle(orders(FRONT, host("a"), host("b")))
-    before = pieces.hosts["nodes/80", "a", False]
-    pieces.start_list()
-    assert not pieces.handle(orders(host("b")))
-    assert not pieces.handle(orders(FRONT, host("a"), synced=True))
-    assert pieces.hosts["nodes/80", "a", False] is before
+    entries = RouteEntries()
+    assert entries.handle(orders(FRONT, host("a"), host("b")))
+    before = entries.hosts["nodes/80", "a", False]
+    entries.start_list()
+    assert not entries.handle(orders(host("b")))
+    assert not entries.handle(orders(FRONT, host("a"), synced=True))
+    assert entries.hosts["nodes/80", "a", False] is before
 
 
 def test_a_list_takes_effect_only_as_a_whole():
-    pieces = RoutePieces()
-    pieces.handle(orders(FRONT, host("a"), host("b")))
-    pieces.start_list()
-    pieces.handle(orders(host("broken-off")))
-    pieces.start_list()
-    pieces.handle(orders(FRONT, host("c", "other"), host("d")))
-    pieces.handle(orders(host("d"), removed=True))
-    assert [name for _, name, _ in pieces.hosts] == ["a", "b"]
-    assert pieces.handle(orders(synced=True))
-    assert [name for _, name, _ in pieces.hosts] == ["c"]
-    assert list(pieces.backends) == [("default", "other", 80)]
+    entries = RouteEntries()
+    entries.handle(orders(FRONT, host("a"), host("b")))
+    entries.start_list()
+    entries.handle(orders(host("broken-off")))
+    entries.start_list()
+    entries.handle(orders(FRONT, host("c", "other"), host("d")))
+    entries.handle(orders(host("d"), removed=True))
+    assert [name for _, name, _ in entries.hosts] == ["a", "b"]
+    assert entries.handle(orders(synced=True))
+    assert [name for _, name, _ in entries.hosts] == ["c"]
+    assert list(entries.backends) == [("default", "other", 80)]
 
 
 def test_a_list_waits_for_the_routes_that_a_new_leader_is_still_making():
-    pieces = RoutePieces()
-    pieces.handle(orders(FRONT, host("a"), host("b")))
-    pieces.start_list()
-    assert not pieces.handle(wire.Orders(orders=[{"object": {"routes_pending": True}}], synced=True))
-    assert not pieces.handle(orders(FRONT, host("a")))
-    assert pieces.handle(wire.Orders(orders=[{"object": {"routes_pending": True}, "removed": True}]))
-    assert [name for _, name, _ in pieces.hosts] == ["a"]
+    entries = RouteEntries()
+    entries.handle(orders(FRONT, host("a"), host("b")))
+    entries.start_list()
+    assert not entries.handle(wire.Orders(orders=[{"object": {"routes_pending": True}}], synced=True))
+    assert not entries.handle(orders(FRONT, host("a")))
+    assert entries.handle(wire.Orders(orders=[{"object": {"routes_pending": True}, "removed": True}]))
+    assert [name for _, name, _ in entries.hosts] == ["a"]
 
 
 def test_a_backend_stays_until_its_last_host_is_removed():
-    pieces = RoutePieces()
-    pieces.handle(orders(host("a"), host("b")))
-    pieces.handle(orders(routes.Piece(host={"front": "nodes/80", "name": "a"}), removed=True))
-    assert list(pieces.backends) == [WEB]
-    pieces.handle(orders(host("b"), host("never-sent"), removed=True))
-    assert not pieces
-    assert not pieces.backends
+    entries = RouteEntries()
+    entries.handle(orders(host("a"), host("b")))
+    entries.handle(orders(routes.Piece(host={"front": "nodes/80", "name": "a"}), removed=True))
+    assert list(entries.backends) == [WEB]
+    entries.handle(orders(host("b"), host("never-sent"), removed=True))
+    assert not entries
+    assert not entries.backends
 
 
-def test_the_next_agent_gets_all_pieces_but_those_of_a_newer_release():
-    pieces, loaded = RoutePieces(), RoutePieces()
-    pieces.handle(orders(FRONT, host("a"), routes.Piece(certificate={"name": "a/b", "pem": b"key"})))
-    assert not pieces.handle(orders(b"\x7a\x00", b"\xff"))
-    loaded.handle(wire.Orders.FromString(pieces.dump()))
+def test_the_next_agent_gets_all_entries_but_those_of_a_newer_release():
+    entries, loaded = RouteEntries(), RouteEntries()
+    entries.handle(orders(FRONT, host("a"), routes.Piece(certificate={"name": "a/b", "pem": b"key"})))
+    assert not entries.handle(orders(b"\x7a\x00", b"\xff"))
+    loaded.handle(wire.Orders.FromString(entries.dump()))
     assert (loaded.fronts, loaded.hosts, loaded.certificates) == (
-        pieces.fronts,
-        pieces.hosts,
+        entries.fronts,
+        entries.hosts,
         {"a/b": b"key"},
     )
 
@@ -201,8 +201,8 @@ async def test_orders_wait_for_the_last_answers_of_a_stopping_pod():
 
 
 def test_a_protected_rule_with_a_malformed_source_is_taken_in():
-    piece = host("a")
-    piece.host.rules[0].protection.service = "web"
-    pieces = RoutePieces()
-    assert pieces.handle(orders(FRONT, piece, host("b")))
-    assert len(pieces.hosts) == 2
+    entry = host("a")
+    entry.host.rules[0].protection.service = "web"
+    entries = RouteEntries()
+    assert entries.handle(orders(FRONT, entry, host("b")))
+    assert len(entries.hosts) == 2

@@ -137,7 +137,7 @@ def subrequests(catalog, *objects, **annotations):
     """Returns the rule that an Ingress in "evil" gets beside a protected one in "bank", and the reasons."""
     add_service(catalog, "sso", "auth", ["10.244.1.9"], selector={"app": "auth"})
     add_service(catalog, "evil", "own", ["10.244.1.8"], selector={"app": "own"})
-    pieces, problems = translate_all(
+    entries, problems = translate_all(
         *(service for namespace in ("bank", "sso", "evil") for service in catalog.services(namespace)),
         ingress("i", "bank.org/ web", namespace="bank", whitelist_source_range="192.0.2.0/24"),
         ingress("i", "sso.org/ auth", namespace="sso"),
@@ -145,7 +145,7 @@ def subrequests(catalog, *objects, **annotations):
         *objects,
     )
     assert problems == []
-    hosts = {host_key(each.host): each.host for each in pieces if each.HasField("host")}
+    hosts = {host_key(each.host): each.host for each in entries if each.HasField("host")}
     found = EndpointCache(catalog).refresh(set().union(*map(service_ports, hosts.values())), HERE)
     protected = set().union(*map(protected_ports, hosts.values()))
     desired, reasons = withhold_protected_destinations(

@@ -17,8 +17,8 @@ from tests.unit.objects.traffic.making import pod, policy
 FRIENDS = {"podSelector": {"matchLabels": {"app": "friend"}}}
 
 
-def order(removed=False, **piece):
-    return agent.Order(object={"policy": wire.Piece(**piece).SerializeToString()}, removed=removed)
+def order(removed=False, **entry):
+    return agent.Order(object={"policy": wire.Piece(**entry).SerializeToString()}, removed=removed)
 
 
 def compiled(name, peer, *ports):

@@ -37,7 +37,7 @@ class Plans:
 
     def __init__(self, *, has_pool=True, ports=TARGET_PORTS):
         self.has_pool, self.services, self.secrets, self.labels = has_pool, {}, {}, {}
-        self.table, self.objects, self.pieces = RouteTable(), {}, {}
+        self.table, self.objects, self.entries = RouteTable(), {}, {}
         # The key ca.crt of each ConfigMap and Secret, by (kind, namespace, name).
         self.ca_files = {}
         self.session_keys = None
@@ -104,16 +104,16 @@ class Plans:
             self.planner.plan(ref, self.objects.get(ref))
         while self.table.has_changes:
             for change in self.table.take_changes(1000):
-                self.pieces[change.key] = routes.Piece.FromString(change.piece)
+                self.entries[change.key] = routes.Piece.FromString(change.encoded_entry)
                 if change.removed:
-                    del self.pieces[change.key]
+                    del self.entries[change.key]
 
     def hosts(self, front="a/g/80"):
-        found = (piece.host for key, piece in self.pieces.items() if isinstance(key, HostKey))
+        found = (entry.host for key, entry in self.entries.items() if isinstance(key, HostKey))
         return {host.name: host for host in found if host.front == front}
 
     def fronts(self):
-        return {piece.front.name: piece.front for piece in self.pieces.values() if piece.HasField("front")}
+        return {entry.front.name: entry.front for entry in self.entries.values() if entry.HasField("front")}
 
     def rules(self):
         return list(self.hosts()[""].rules)

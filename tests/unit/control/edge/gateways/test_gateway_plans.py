@@ -67,7 +67,7 @@ def test_neither_of_two_conflicting_listeners_wins():
         "Accepted": "False/ListenersNotValid",
         "Programmed": "False/Invalid",
     }
-    assert not plans.pieces
+    assert not plans.entries
 
 
 @pytest.mark.parametrize(
@@ -82,18 +82,18 @@ def test_refused_gateway(more, verdict):
     plans.gateway(HTTP, more=more)
     plans.route()
     assert said(plans.gateway_status()["conditions"])["Accepted"] == verdict
-    assert not plans.pieces
+    assert not plans.entries
 
 
 def test_only_the_classes_of_our_controller_are_served():
     plans = Plans()
     plans.put("Gateway", "g", f"{{gatewayClassName: own, listeners: [{HTTP}]}}")
     plans.route()
-    assert not plans.pieces
+    assert not plans.entries
     plans.put("GatewayClass", "/own", "{controllerName: orchestra.dev/gateway}")
     assert plans.rules()
     plans.put("GatewayClass", "/own", "{controllerName: x.io/other}")
-    assert not plans.pieces
+    assert not plans.entries
     assert not plans.planner.routes
 
 
@@ -110,7 +110,7 @@ def test_listener_waits_for_a_certificate_that_is_ordered():
     assert (host.certificate, len(host.rules)) == ("a/b", 1)
     plans.secret("b", "b.test", "renewed.test")
     assert plans.planned == ["g"]
-    assert b"renewed" in plans.pieces["certificate", "a/b"].certificate.pem
+    assert b"renewed" in plans.entries["certificate", "a/b"].certificate.pem
 
 
 def test_further_certificates_serve_their_own_names():

@@ -77,7 +77,7 @@ def test_the_oldest_udp_route_is_served_until_it_is_deleted():
     newer = ResourceRef("UDPRoute", "a", "new")
     assert [each.service for each in udp.backends(GATEWAY, 53)] == ["old"]
     assert [each.winner for each in udp.conflicts_of(newer)] == ["UDPRoute/a/old"]
-    assert not plans.pieces
+    assert not plans.entries
     plans.put("UDPRoute", "old", None)
     assert [each.service for each in udp.backends(GATEWAY, 53)] == ["new"]
     assert (udp.conflicts_of(newer), udp.gateways_using("a", "old")) == ([], set())

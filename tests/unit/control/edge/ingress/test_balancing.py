@@ -11,8 +11,8 @@ SERVICES = (service("web"), service("next"), service("pages", "shared"))
 
 def translated(*objects):
     """Returns the rules for HTTPS, and the problems as text."""
-    pieces, problems = translate_all(*SERVICES, *objects)
-    rules = [rule for each in pieces if each.host.front == "nodes/443" for rule in each.host.rules]
+    entries, problems = translate_all(*SERVICES, *objects)
+    rules = [rule for each in entries if each.host.front == "nodes/443" for rule in each.host.rules]
     return rules, "\n".join(f"{each.reason}: {each.message}" for each in problems)
 
 

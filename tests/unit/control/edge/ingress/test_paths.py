@@ -26,9 +26,11 @@ def of_class(name, made):
 
 
 def hosts_of(*objects):
-    pieces, problems = translate_all(*SERVICES, *objects)
+    entries, problems = translate_all(*SERVICES, *objects)
     assert not problems
-    return {(it.host.front, it.host.name, it.host.one_label): it.host for it in pieces if it.HasField("host")}
+    return {
+        (it.host.front, it.host.name, it.host.one_label): it.host for it in entries if it.HasField("host")
+    }
 
 
 def check(objects, expected):
@@ -203,8 +205,8 @@ WORDS = [
 @given(st.sampled_from(NAMES.split()), st.lists(st.sampled_from(WORDS), max_size=5).map("".join))
 def test_no_annotation_becomes_syntax_of_the_configuration(name, value):
     made = ingress("i", f"a.org/(x) one {OWN}", use_regex="true", **{name: value})
-    for piece in translate_all(*SERVICES, made)[0]:
-        plan = plan_host(unguard_rules(piece.host), routes.Front(name="nodes/80", port=80), {})
+    for entry in translate_all(*SERVICES, made)[0]:
+        plan = plan_host(unguard_rules(entry.host), routes.Front(name="nodes/80", port=80), {})
         assert not plan.refused
         for line in "".join(plan.snippets).splitlines():
             assert re.fullmatch(r"""  (http-request|acl|option) [^"'#]+""", line)

@@ -81,7 +81,7 @@ class Cluster:
         self.table.start_recording_seniority()
         self.facts = HostFactIndex()
         self.ingresses = {}
-        self.pieces = {}
+        self.entries = {}
 
     def apply(self, made):
         """Returns the hosts as an agent serves them."""
@@ -96,8 +96,8 @@ class Cluster:
             translation = translate(self.ingresses[key], IngressDependencies({}, {}, shared))
             self.facts.replace(key, translation.host_facts)
             self.table.put(translation.routes)
-        drain(self.table, self.pieces)
-        return isolate_hosts({key: piece.host for key, piece in self.pieces.items()})
+        drain(self.table, self.entries)
+        return isolate_hosts({key: entry.host for key, entry in self.entries.items()})
 
 
 def outcome(hosts, url):

@@ -26,9 +26,9 @@ def root_ca(pem="authorities"):
 
 def served(url, *objects):
     """Returns the rule for a URL, and the messages of the refusals."""
-    pieces, problems = translate_all(service("web"), *objects)
+    entries, problems = translate_all(service("web"), *objects)
     hosts = {
-        (it.host.front, it.host.name, it.host.one_label): it.host for it in pieces if it.HasField("host")
+        (it.host.front, it.host.name, it.host.one_label): it.host for it in entries if it.HasField("host")
     }
     for host in hosts.values():
         route_revisions.unguard_rules(host)

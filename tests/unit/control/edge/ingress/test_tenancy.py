@@ -28,7 +28,7 @@ class Cluster:
         self.table = RouteTable()
         self.table.start_recording_seniority()
         self.objects = Objects(*objects)
-        self.pieces = {}
+        self.entries = {}
         self.created = {}
 
     def apply(self, name, *paths, trusts="", **annotations):
@@ -45,10 +45,10 @@ class Cluster:
 
     def put(self, source_routes):
         self.table.put(source_routes)
-        drain(self.table, self.pieces)
+        drain(self.table, self.entries)
 
     def __getitem__(self, url):
-        hosts = {key: piece.host for key, piece in self.pieces.items() if piece.HasField("host")}
+        hosts = {key: entry.host for key, entry in self.entries.items() if entry.HasField("host")}
         found = decide(hosts, url if "://" in url else f"http://{url}")
         return found.removesuffix(":80") if isinstance(found, str) else found
 
@@ -240,25 +240,25 @@ def test_a_client_cannot_choose_the_host_that_admits_it(cluster):
     cluster.apply("bank/nameless", "/", **OAUTH)
     assert cluster["evil.org/"] == 503
     cluster.apply("bank/wildcard", "*.b.org/", **OAUTH)
-    assert cluster.pieces["nodes/443", "*.b.org", True].host.rules[0].protection.asks_request_host
+    assert cluster.entries["nodes/443", "*.b.org", True].host.rules[0].protection.asks_request_host
 
 
 def test_a_protected_host_keeps_its_certificate(cluster):
     cluster.apply("evil/evil", "a.org/harmless")
     cluster.apply("bank/app", "a.org/app", tls={"tls": ["a.org"]}, **ALLOW_LIST)
     cluster.apply("evil/evil", "a.org/harmless", tls={"tls": ["a.org"]})
-    assert cluster.pieces["nodes/443", "a.org", False].host.certificate == "bank/tls"
+    assert cluster.entries["nodes/443", "a.org", False].host.certificate == "bank/tls"
 
 
 def test_passthrough_is_not_imposed_on_those_who_were_there_before_it(cluster):
     cluster.apply("evil/evil", "a.org/harmless")
     cluster.apply("bank/app", "a.org/app", **ALLOW_LIST)
     cluster.apply("evil/evil", "a.org/", ssl_passthrough="true")
-    assert not cluster.pieces["nodes/443", "a.org", False].host.HasField("stream")
+    assert not cluster.entries["nodes/443", "a.org", False].host.HasField("stream")
 
     cluster.apply("bank/own", "b.org/", ssl_passthrough="true")
     cluster.apply("evil/evil", "b.org/", ssl_passthrough="true")
-    assert cluster.pieces["nodes/443", "b.org", False].host.stream.source == "Ingress/bank/own"
+    assert cluster.entries["nodes/443", "b.org", False].host.stream.source == "Ingress/bank/own"
 
 
 @pytest.mark.parametrize(("snippet", "served"), [("return 403;", "app"), ("add_header A b;", "blog")])
@@ -317,8 +317,8 @@ async def test_an_alias_never_has_the_open_paths_without_the_protected_ones():
         seen = set()
         take = agent._take
 
-        def take_and_request(piece, removed):
-            take(piece, removed)
+        def take_and_request(entry, removed):
+            take(entry, removed)
             seen.add(agent.decide("http://alias.org/admin"))
 
         agent._take = take_and_request

@@ -26,8 +26,10 @@ OBJECTS = [
 
 def translated(*objects):
     """Returns the hosts by (port, name), and the problems as one text."""
-    pieces, problems = translate_all(*OBJECTS, *objects)
-    hosts = {(it.host.front.partition("/")[2], it.host.name): it.host for it in pieces if it.HasField("host")}
+    entries, problems = translate_all(*OBJECTS, *objects)
+    hosts = {
+        (it.host.front.partition("/")[2], it.host.name): it.host for it in entries if it.HasField("host")
+    }
     return hosts, " | ".join(f"{reason}: {message}" for reason, message in problems)
 
 
@@ -147,7 +149,7 @@ def test_each_source_that_loses_to_a_stream_has_a_conflict():
         stream = routes.Stream(source=source if "Route" in source else "")
         table.put(SourceRoutes(source, created, {key: HostPart(stream=stream)}))
     (change,) = table.take_changes(100)
-    assert routes.Piece.FromString(change.piece).host.stream.source == "TLSRoute/b/old"
+    assert routes.Piece.FromString(change.encoded_entry).host.stream.source == "TLSRoute/b/old"
     assert [[it.winner for it in table.conflicts_of(each)] for each in sources] == [
         [],
         [],

@@ -31,8 +31,8 @@ def secret(namespace="default"):
 
 def served(*objects):
     """Returns the hosts, and the messages of all problems."""
-    pieces, problems = translate_all(service("web"), service("api"), secret(), *objects)
-    hosts = [unguard_rules(each.host) for each in pieces if each.HasField("host")]
+    entries, problems = translate_all(service("web"), service("api"), secret(), *objects)
+    hosts = [unguard_rules(each.host) for each in entries if each.HasField("host")]
     return {(each.front, each.name, each.one_label): each for each in hosts}, [it.message for it in problems]
 
 
@@ -336,8 +336,8 @@ async def test_the_controller_follows_middlewares_and_their_definitions():
         # Neither restarted informers nor a new leader send any other version of the route.
         versions = []
         take = agent._take
-        agent._take = lambda piece, removed: (
-            take(piece, removed),
+        agent._take = lambda entry, removed: (
+            take(entry, removed),
             versions.append(rule().SerializeToString()),
         )
         expected = rule().SerializeToString()

@@ -30,7 +30,7 @@ def hosts_of(*ingresses, services=SERVICES):
     for index, each in enumerate(ingresses):
         each.metadata.creationTimestamp.seconds = index
         table.put(translate(each, IngressDependencies(services, CERTIFICATES)).routes)
-    return {key: piece.host for key, piece in drain(table, {}).items() if piece.HasField("host")}
+    return {key: entry.host for key, entry in drain(table, {}).items() if entry.HasField("host")}
 
 
 def answers(hosts, expected):

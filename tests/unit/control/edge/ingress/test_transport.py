@@ -16,8 +16,8 @@ def translated(*objects, class_name="orchestra", **annotations):
     """Returns the Ingress's rule at each port, and the messages of its problems."""
     made = ingress("i", "a.org/ web", **annotations)
     made.spec.ingressClassName = class_name
-    pieces, problems = translate_all(service("web"), made, *objects)
-    rules = {each.host.front: each.host.rules[0] for each in pieces if each.HasField("host")}
+    entries, problems = translate_all(service("web"), made, *objects)
+    rules = {each.host.front: each.host.rules[0] for each in entries if each.HasField("host")}
     rules = {front: rule.guarded if rule.HasField("guarded") else rule for front, rule in rules.items()}
     return rules["nodes/80"], rules["nodes/443"], [each.message for each in problems]
 

@@ -1,4 +1,4 @@
-"""Translates a list of objects into the pieces of the route table, without a control plane."""
+"""Translates a list of objects into the entries of the route table, without a control plane."""
 
 from orchestra.control.edge.ingress.host_facts import HostFactIndex, fact_hosts
 from orchestra.control.edge.ingress.problems import Problem
@@ -44,7 +44,7 @@ def global_settings(**data):
 
 
 def translate_all(*objects, fronts=()) -> tuple[list[routes.Piece], list[Problem]]:
-    """Returns the pieces as an agent sees them, and all problems. An earlier Ingress counts as older."""
+    """Returns the entries as an agent sees them, and all problems. An earlier Ingress counts as older."""
     lookup = Objects(*objects)
     table = RouteTable()
     config_map = lookup.get(CONFIG_MAP, *CONFIG_MAP_KEY)

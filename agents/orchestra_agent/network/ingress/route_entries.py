@@ -1,7 +1,7 @@
 """The node's copy of the routes for its proxy, as the leader has sent them.
 
-They come in pieces: a front, a host name with its rules, or a certificate. A session begins with a full list
-of all objects, whose last batch has `Orders.synced` set. A new leader may send its pieces after that batch:
+An entry is a front, a host name with its rules, or a certificate. A session begins with a full list
+of all objects, whose last batch has `Orders.synced` set. A new leader may send its entries after that batch:
 see `_is_pending`.
 """
 
@@ -23,15 +23,15 @@ from orchestra_agent.network.ingress.haproxy.desired import (
     service_ports,
 )
 
-# The type of a piece, followed by its name or, for a host, by its HostKey.
+# The type of an entry, followed by its name or, for a host, by its HostKey.
 _Key = tuple[str, str] | tuple[str, str, str, bool]
 
 
 T = TypeVar("T")
 
 
-class RoutePieces:
-    """The current pieces. An unchanged piece stays the same object, so that later comparisons are cheap."""
+class RouteEntries:
+    """The current entries. An unchanged entry stays the same object, so that later comparisons are cheap."""
 
     def __init__(self) -> None:
         self.fronts: dict[str, routes.Front] = {}
@@ -41,16 +41,16 @@ class RoutePieces:
         self.backends: Counter[ServicePort] = Counter()
         # The same for the ports that rules protect.
         self.protected: Counter[ProtectedPort] = Counter()
-        # All current pieces, serialized as the master has sent them.
+        # All current entries, serialized as the master has sent them.
         self._encoded: dict[_Key, bytes] = {}
         # The part of a session's full list that has arrived, which takes effect only as a whole. None at
         # other times.
         self._listed: dict[_Key, bytes] | None = None
         # Whether a batch with `Orders.synced` has arrived in this session.
         self.is_synced = False
-        # Whether the master has said that more pieces of the full list will follow after `synced`. A newly
+        # Whether the master has said that more entries of the full list will follow after `synced`. A newly
         # elected master does so while it is still computing its routes, by adding an object that has only
-        # the flag `routes_pending`. After sending all pieces, it removes that object, which ends the list.
+        # the flag `routes_pending`. After sending all entries, it removes that object, which ends the list.
         self._is_pending = False
 
     def __bool__(self) -> bool:
@@ -68,7 +68,7 @@ class RoutePieces:
         self._is_pending = False
 
     def handle(self, orders: wire.Orders) -> bool:
-        """Applies the pieces in a batch of updates. Returns whether any piece has changed."""
+        """Applies the entries in a batch of updates. Returns whether any entry has changed."""
         changed = False
         for order in orders.orders:
             if order.object.routes_pending:
@@ -92,7 +92,7 @@ class RoutePieces:
         return changed
 
     def dump(self) -> bytes:
-        """Encodes the pieces as an `Orders` message, which the agent can pass to `handle` after a restart."""
+        """Encodes the entries as an `Orders` message, which the agent passes to `handle` after a restart."""
         objects = (wire.OrderedObject(route=self._encoded[key]) for key in sorted(self._encoded))
         return wire.Orders(orders=[wire.Order(object=each) for each in objects]).SerializeToString()
 
@@ -108,25 +108,25 @@ class RoutePieces:
             self._add(routes.Piece.FromString(encoded))
         return True
 
-    def _add(self, piece: routes.Piece) -> None:
-        if piece.HasField("front"):
-            self.fronts[piece.front.name] = piece.front
-        elif piece.HasField("host"):
-            self.hosts[host_key(piece.host)] = unguard_rules(piece.host)
-            self.backends.update(_needed_ports(piece.host))
-            self.protected.update(protected_ports(piece.host))
+    def _add(self, entry: routes.Piece) -> None:
+        if entry.HasField("front"):
+            self.fronts[entry.front.name] = entry.front
+        elif entry.HasField("host"):
+            self.hosts[host_key(entry.host)] = unguard_rules(entry.host)
+            self.backends.update(_needed_ports(entry.host))
+            self.protected.update(protected_ports(entry.host))
         else:
-            self.certificates[piece.certificate.name] = piece.certificate.pem
+            self.certificates[entry.certificate.name] = entry.certificate.pem
 
-    def _remove(self, piece: routes.Piece) -> None:
-        if piece.HasField("front"):
-            del self.fronts[piece.front.name]
-        elif piece.HasField("host"):
-            host = self.hosts.pop(host_key(piece.host))
+    def _remove(self, entry: routes.Piece) -> None:
+        if entry.HasField("front"):
+            del self.fronts[entry.front.name]
+        elif entry.HasField("host"):
+            host = self.hosts.pop(host_key(entry.host))
             _count_down(self.backends, _needed_ports(host))
             _count_down(self.protected, protected_ports(host))
         else:
-            del self.certificates[piece.certificate.name]
+            del self.certificates[entry.certificate.name]
 
 
 def _needed_ports(host: routes.Host) -> set[ServicePort]:
@@ -142,16 +142,16 @@ def _count_down(counts: Counter[T], keys: Iterable[T]) -> None:
 
 
 def _key(encoded: bytes) -> _Key | None:
-    """Returns the key of an encoded piece, or None if this version of the agent cannot read the piece."""
+    """Returns the key of an encoded entry, or None if this version of the agent cannot read the entry."""
     try:
-        piece = routes.Piece.FromString(encoded)
+        entry = routes.Piece.FromString(encoded)
     except DecodeError:
         return None
-    match piece.WhichOneof("piece"):
+    match entry.WhichOneof("piece"):
         case "front":
-            return "front", piece.front.name
+            return "front", entry.front.name
         case "host":
-            return "host", *host_key(piece.host)
+            return "host", *host_key(entry.host)
         case "certificate":
-            return "certificate", piece.certificate.name
+            return "certificate", entry.certificate.name
     return None
