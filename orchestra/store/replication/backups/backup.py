@@ -1,8 +1,8 @@
 """Backups: writes and checks the file of `orchestra snapshot save`, and restores Raft members from it.
 
 A backup begins with the "store", in the format of the Raft snapshots in a data directory: a file header, a
-`SnapshotMark`, the key-value state machine in chunks, and a digest. An annex may follow the store (see
-`orchestra.store.persistence.backup_archive`).
+`SnapshotMetadata`, the key-value state machine in chunks, and a digest. A data archive may follow the store
+(see `orchestra.store.persistence.backup_archive`).
 
 A restore brings back the keys, their earlier revisions, and the leases. The restored members form a new
 cluster. All of them must be restored from the same file, so that they start with the same state.
@@ -26,7 +26,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from orchestra.store.mvcc.snapshot import snapshot
-from orchestra.store.persistence.backup_archive import Annex, AnnexWriter, snapshot_length
+from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
 from orchestra.store.persistence.disk import Disk, SystemDisk, replace_file
 from orchestra.store.persistence.errors import DiskFailed, StorageError, WrongIdentity
 from orchestra.store.persistence.identity import WAL, MemberIdentity, check_format, save_identity
@@ -39,7 +39,7 @@ from orchestra.store.persistence.snapshots import (
     read_chunks,
     read_header,
 )
-from orchestra.store.raft.model import SnapshotMark
+from orchestra.store.raft.model import SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import RESTORING, SNAPSHOTS, identity_of, read_machine
 from orchestra.store.replication.storage.journal import Journal, encode_snapshot_header
@@ -74,10 +74,12 @@ class BackupInfo:
     member_id: str
 
 
-def backup_parts(identity: MemberIdentity, mark: SnapshotMark, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Yields the bytes of a backup. `chunks` is the encoded state machine as of the log entry `mark`."""
-    encoder = SnapshotEncoder(identity, mark.index)
-    yield encoder.begin() + encoder.chunk(encode_snapshot_header(mark))
+def backup_parts(
+    identity: MemberIdentity, metadata: SnapshotMetadata, chunks: Iterable[bytes]
+) -> Iterator[bytes]:
+    """Yields the bytes of a backup. `chunks` is the encoded state machine as of `metadata.index`."""
+    encoder = SnapshotEncoder(identity, metadata.index)
+    yield encoder.begin() + encoder.chunk(encode_snapshot_header(metadata))
     for chunk in chunks:
         yield encoder.chunk(chunk)
     yield encoder.end()
@@ -92,7 +94,7 @@ class BackupWriter:
         self._partial = path.with_name(path.name + ".part")
         self._closed = False
         # The caller may write images and volumes to this, after the whole store is written.
-        self.annex = AnnexWriter(self._partial)
+        self.data_archive = DataArchiveWriter(self._partial)
         try:
             self._file = self._disk.create(self._partial)
         except PermissionError as error:
@@ -114,7 +116,7 @@ class BackupWriter:
         """
         try:
             self._file.sync()
-            self.annex.close()
+            self.data_archive.close()
             info = check_backup(self._partial, self._disk)
             self._close()
             self._disk.rename(self._partial, self._path)
@@ -134,7 +136,7 @@ class BackupWriter:
             self._close()
             # Windows cannot remove an open file. Closing fails on a full disk, but the file must still go.
             with suppress(StorageError):
-                self.annex.close()
+                self.data_archive.close()
             self._disk.remove(self._partial)
         except OSError as error:
             log.warning("could not remove an unfinished backup", file=self._partial, error=error)
@@ -145,8 +147,9 @@ def write_backup(
 ) -> BackupInfo:
     """Writes a backup to a file atomically.
 
-    `parts` is the result of `backup_parts`. `items` are the files for the annex, as (name, data, error). The
-    error says why the caller could not read that image or volume, or is "". The annex records it.
+    `parts` is the result of `backup_parts`. `items` are the files for the data archive, as (name, data,
+    error). The error says why the caller could not read that image or volume, or is "". The data archive
+    records it.
 
     Raises: Damaged, DiskFull, DiskFailed.
     """
@@ -155,7 +158,7 @@ def write_backup(
         for part in parts:
             writer.write(part)
         for item in items:
-            writer.annex.write(*item)
+            writer.data_archive.write(*item)
         return writer.commit()
     except BaseException:
         writer.abort()
@@ -166,20 +169,20 @@ def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
     """Reads a whole backup, checks it, and returns its summary. Raises: StorageError."""
     disk = disk or SystemDisk()
     info = _check_store(disk, path)
-    with closing(Annex(disk, path)) as annex:
-        annex.check()
+    with closing(DataArchive(disk, path)) as data_archive:
+        data_archive.check()
     return info
 
 
 def _check_store(disk: Disk, path: Path) -> BackupInfo:
     header = _read_file_header(disk, path)
-    mark, machine, hash_ = _read(disk, path)
+    metadata, machine, hash_ = _read(disk, path)
     return BackupInfo(
         revision=machine.revision,
         keys=len(machine),
         bytes=disk.size(path),
-        index=mark.index,
-        term=mark.term,
+        index=metadata.index,
+        term=metadata.term,
         hash=hash_,
         cluster_id=header.cluster_id.hex(),
         member_id=header.member_id.hex(),
@@ -187,21 +190,21 @@ def _check_store(disk: Disk, path: Path) -> BackupInfo:
 
 
 def store_in_backup(file: Path) -> KvStateMachine:
-    """Returns the key-value state machine in a backup, without checking the annex. Raises: StorageError."""
+    """Returns a backup's state machine, without checking the data archive. Raises: StorageError."""
     _, machine, _ = _read(SystemDisk(), file)
     return machine
 
 
 def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     """Writes a `copy` of a backup's store, without the keys under these prefixes. Raises: StorageError."""
-    mark, machine, _ = _read(SystemDisk(), file)
+    metadata, machine, _ = _read(SystemDisk(), file)
     # The deletion is applied as one more log entry.
-    mark = replace(mark, index=mark.index + 1)
+    metadata = replace(metadata, index=metadata.index + 1)
     deletions = [DeleteRange(each, prefix_end(each)) for each in prefixes]
-    machine.apply(mark.index, encode(Txn(success=deletions)))
+    machine.apply(metadata.index, encode(Txn(success=deletions)))
     # The file's header needs an identity, so the copy gets the random ids of a new cluster of one member.
-    identity = identity_of(single_member(name="copy"), mark)
-    write_backup(backup_parts(identity, mark, chunks=snapshot(machine)), copy)
+    identity = identity_of(single_member(name="copy"), metadata)
+    write_backup(backup_parts(identity, metadata, chunks=snapshot(machine)), copy)
 
 
 def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
@@ -232,15 +235,15 @@ def _write_data_directory(
     """Writes the snapshot, then an empty Raft log (`Journal`), and then the file with the member's ids."""
     # This empty file marks the directory as incomplete, so that no member starts from an interrupted restore.
     replace_file(disk, data_dir / RESTORING, b"")
-    mark = SnapshotMark(info.index, info.term, bootstrap.configuration)
-    identity = identity_of(bootstrap, mark)
+    metadata = SnapshotMetadata(info.index, info.term, bootstrap.configuration)
+    identity = identity_of(bootstrap, metadata)
     snapshots = Snapshots(disk, data_dir / SNAPSHOTS, identity)
     snapshots.open()
-    writer = snapshots.begin(mark.index)
+    writer = snapshots.begin(metadata.index)
     try:
-        writer.write(encode_snapshot_header(mark))
+        writer.write(encode_snapshot_header(metadata))
         chunks = read_chunks(disk, file, identity=None, remedy=_REMEDY, end=_store_end(disk, file))
-        # Skips the mark, which has the membership of the old cluster.
+        # Skips the metadata, which has the membership of the old cluster.
         next(chunks)
         for chunk in chunks:
             writer.write(chunk)
@@ -249,7 +252,7 @@ def _write_data_directory(
         writer.abort()
         raise
     journal = Journal(disk, data_dir / WAL, identity)
-    journal.create(mark)
+    journal.create(metadata)
     journal.close()
     save_identity(disk, data_dir, identity)
     disk.remove(data_dir / RESTORING)
@@ -271,7 +274,7 @@ def _read_file_header(disk: Disk, path: Path) -> FileHeader:
 def _store_end(disk: Disk, path: Path) -> int | None:
     """Returns the offset at which the store ends, or None if that is the end of the file.
 
-    The annex may follow the store, or the SHA-256 that etcdctl appends.
+    The data archive may follow the store, or the SHA-256 that etcdctl appends.
     """
     if (length := snapshot_length(disk, path)) is not None:
         return length
@@ -291,17 +294,18 @@ def _sha256(disk: Disk, path: Path, length: int) -> bytes:
     return digest.digest()
 
 
-def _read(disk: Disk, path: Path) -> tuple[SnapshotMark, KvStateMachine, str]:
-    """Returns a backup's mark, its state machine, and the hash of the state machine's chunks."""
+def _read(disk: Disk, path: Path) -> tuple[SnapshotMetadata, KvStateMachine, str]:
+    """Returns a backup's metadata, its state machine, and the hash of the state machine's chunks."""
     digest = blake2b(digest_size=16)
 
     def hashed_chunks() -> Iterator[bytes]:
         chunks = read_chunks(disk, path, identity=None, remedy=_REMEDY, end=_store_end(disk, path))
-        # The first chunk, the mark, is not hashed: a restored cluster has the same state but other members.
+        # The first chunk, the metadata, is not hashed: a restored cluster has the same state but other
+        # members.
         yield from islice(chunks, 1)
         for chunk in chunks:
             digest.update(chunk)
             yield chunk
 
-    mark, machine = read_machine(hashed_chunks(), path, _REMEDY)
-    return mark, machine, digest.hexdigest()
+    metadata, machine = read_machine(hashed_chunks(), path, _REMEDY)
+    return metadata, machine, digest.hexdigest()
