@@ -78,7 +78,8 @@ def uri_host(uri: str) -> str:
 
     Raises: Malformed for a URI that Go's `url.Parse` refuses, or whose host is no valid domain.
     """
-    if (found := _URI.fullmatch(uri)) and uri.partition("#")[0].isprintable():
+    found = _URI.fullmatch(uri)
+    if found and uri.partition("#")[0].isprintable():
         host = found["host"] or ""
         if _is_uri_host(host) and is_domain(host):
             return host

@@ -21,7 +21,7 @@ DOCS = {
 
 
 class ConfigMapStrategy(Strategy[core.ConfigMap]):
-    """Source: Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
+    """Behaves like Kubernetes' ValidateConfigMap and ValidateConfigMapUpdate."""
 
     columns = ("NAME", "DATA", "AGE")
     docs = DOCS

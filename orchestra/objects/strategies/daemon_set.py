@@ -68,7 +68,7 @@ _ROLLING_UPDATE_PATH = "spec.updateStrategy.rollingUpdate"
 
 
 class DaemonSetStrategy(WorkloadStrategy[apps.DaemonSet]):
-    """Source: Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
+    """Behaves like Kubernetes' SetDefaults_DaemonSet and ValidateDaemonSetSpec."""
 
     columns = ("NAME", "DESIRED", "CURRENT", "READY", "UP-TO-DATE", "AVAILABLE", "NODE SELECTOR", "AGE")
     wide_columns = ("CONTAINERS", "IMAGES", "SELECTOR")

@@ -62,7 +62,7 @@ DOCS = {
 
 
 class DeploymentStrategy(WorkloadStrategy[apps.Deployment]):
-    """Source: Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
+    """Behaves like Kubernetes' SetDefaults_Deployment and ValidateDeploymentSpec."""
 
     name_is_used_in = "Pod names and hostnames"
     metadata_writable_via_status = ("annotations", "finalizers", "ownerReferences")

@@ -23,7 +23,7 @@ DOCS = {
 
 
 class DeviceClassStrategy(Strategy[resource.DeviceClass]):
-    """Source: Kubernetes' ValidateDeviceClass."""
+    """Behaves like Kubernetes' ValidateDeviceClass."""
 
     docs = DOCS
 

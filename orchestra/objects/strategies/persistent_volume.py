@@ -61,7 +61,7 @@ _MOUNTABLE_TYPES = ("csi", "hostPath", "local", "nfs")
 
 
 class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
-    """Source: Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
+    """Behaves like Kubernetes' ValidatePersistentVolume and ValidatePersistentVolumeUpdate."""
 
     has_generation = False
     columns = (

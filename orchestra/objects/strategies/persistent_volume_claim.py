@@ -46,7 +46,7 @@ _IMMUTABLE = (
 
 
 class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
-    """Source: Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
+    """Behaves like Kubernetes' ValidatePersistentVolumeClaim and ValidatePersistentVolumeClaimUpdate."""
 
     has_generation = False
     columns = (

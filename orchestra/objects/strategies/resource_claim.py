@@ -33,7 +33,7 @@ def _allocated_devices(claim: resource.ResourceClaim) -> set[tuple[str, str, str
 
 
 class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
-    """Source: Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
+    """Behaves like Kubernetes' ValidateResourceClaim and ValidateResourceClaimStatusUpdate."""
 
     metadata_writable_via_status = ()
     has_generation = False

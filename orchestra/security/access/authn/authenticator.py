@@ -95,7 +95,7 @@ class Authenticator:
 
     @property
     def caches(self) -> tuple[CredentialCache, CachingAuthorizer]:
-        """Raises: Unavailable before `attach`."""
+        """The credentials and the roles. Raises: Unavailable before `attach`."""
         if self._attached is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
         return self._attached

@@ -154,13 +154,13 @@ class Gate:
 
     @property
     def credential_cache(self) -> CredentialCache:
-        """Raises: Unavailable before `attach`."""
+        """The cached credentials. Raises: Unavailable before `attach`."""
         credential_cache, _ = self._authenticator.caches
         return credential_cache
 
     @property
     def authorizer(self) -> CachingAuthorizer:
-        """Raises: Unavailable before `attach`."""
+        """The cached roles. Raises: Unavailable before `attach`."""
         _, authorizer = self._authenticator.caches
         return authorizer
 

@@ -93,7 +93,7 @@ def next_status(
 ) -> apps.DeploymentStatus:
     """Returns the status after a step, which may have `created` the new ReplicaSet.
 
-    Only a step that `is_rolling_out` judges the progress, and reports the failures of ReplicaSets.
+    Only a step that `is_rolling_out` evaluates the progress, and reports the failures of ReplicaSets.
     """
     status = _counts(deployment, drafts, new)
     status.conditions.extend(deployment.status.conditions)

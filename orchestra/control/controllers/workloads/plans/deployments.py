@@ -88,7 +88,8 @@ def plan(observed: DeploymentObserved, now_ns: int) -> DeploymentPlan:
         create = _advance(observed, old, new)
     elif is_live:
         deployment_scaling.scale(deployment, old, new)
-    if is_live and (newest := new.changed if new else create):
+    newest = new.changed if new else create
+    if is_live and newest is not None:
         revision = _make_newest(deployment, newest, old_sets)
 
     resized = [draft for draft in drafts if draft.size != draft.size_before]
