@@ -54,7 +54,7 @@ class SavedHistory:
         # Masters on an external etcd may share a data directory.
         self._path = settings.data_dir / (f"{_FILE_NAME}-{settings.name}" if settings.etcd else _FILE_NAME)
         # Set once the file has been read, or found to be missing or unusable. Nothing may be added to the
-        # history before that, because it takes samples and marks only in the order of their times.
+        # history before that, because it takes samples and entries only in the order of their times.
         self.loaded = asyncio.Event()
 
     def _now(self) -> float:

@@ -47,7 +47,7 @@ _SCHEMA_BY_SHAPE: Final[Mapping[Shape, Json]] = {
 def resources_to_check(
     spec: admission.ValidatingAdmissionPolicySpec, kinds: Registry
 ) -> tuple[list[Resource], Resource | None]:
-    """Returns up to ten resources that a policy's rules name without wildcards, and its paramKind."""
+    """Returns up to ten resources that a policy's rules name without wildcards, and that of its paramKind."""
     matched: dict[Resource, None] = {}
     for named_rule in spec.matchConstraints.resourceRules:
         rule = named_rule.ruleWithOperations.rule

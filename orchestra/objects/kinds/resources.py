@@ -63,9 +63,8 @@ class Resource:
 
     # The deprecation warning that every request for this resource gets, or "".
     warning = ""
-    # Identifies a custom version in the keys of caches. A changed CustomResourceDefinition gets new versions
-    # with new numbers, so results that were cached for the old definition are not reused. Built-in ones have
-    # 0.
+    # Identifies a custom version in the keys of caches, and is 0 for a built-in resource. A changed
+    # CustomResourceDefinition gets new numbers, so results cached for the old definition are not reused.
     serial = 0
     # A custom kind's `selectableFields`: what field selectors support besides the name and the namespace.
     selectable: tuple[str, ...] = ()

@@ -4,7 +4,7 @@ Containers must not outlive the spawner: a dead spawner could not kill the lease
 expires, and two copies of a pod could run at once.
 
 PR_SET_PDEATHSIG is not enough. The kernel clears that setting when a process changes its user, as PostgreSQL
-does. The guard recognizes the containers' processes by their inherited mark (see `process_tags`).
+does. The guard recognizes the containers' processes by their inherited tag (see `process_tags`).
 """
 
 # A guard that was started before an upgrade imports `sweep` from the upgraded files. So neither this module
@@ -77,6 +77,6 @@ class GuardProcess:
 
 def sweep(node_tag: int) -> None:
     """Kills every process of the node's containers. The guard runs this once the spawner has died."""
-    # `kill` checks the mark again, in case a pid has been reused.
+    # `kill` checks the tag again, in case a pid has been reused.
     for pid in process_tags.leftovers(node_tag):
         process_tags.kill(pid, node_tag)

@@ -1,7 +1,7 @@
 """Records which user has created, changed or deleted which object, for the dashboard's history.
 
 Every master runs this admission plugin. After a write has committed, the plugin queues a record. A background
-task turns the records into entries, and sends them in batches to the leader.
+task turns the records into timeline entries, and sends them in batches to the leader.
 """
 
 import asyncio

@@ -106,7 +106,7 @@ def _read_identity(disk: Disk, path: Path) -> MemberIdentity:
 def _apply_all(
     metadata: SnapshotMetadata, machine: KvStateMachine, entries: Sequence[Entry]
 ) -> tuple[SnapshotMetadata, KvStateMachine]:
-    """Applies all entries to the machine, and returns its new metadata and the machine.
+    """Applies all entries to the machine. Returns the metadata for a snapshot of it, and the machine.
 
     Raises: StorageError if an entry has a command that only a newer version of Orchestra can decode.
     """

@@ -58,7 +58,7 @@ class SnapshotTaker:
         """Creates the snapshot taker.
 
         `log_io` is the thread that owns the log's files, and `snapshot_io` the thread that writes snapshots.
-        `applied_state` returns the snapshot metadata of the last applied entry and the machine.
+        `applied_state` returns the metadata and the machine for a snapshot at the last applied entry.
         `durable_index` returns the index of the last entry on disk.
         """
         self._durable_index = durable_index

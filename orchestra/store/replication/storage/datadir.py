@@ -272,7 +272,7 @@ def _create(disk: Disk, path: Path, segment_bytes: int, bootstrap: Bootstrap) ->
 
 
 def identity_of(bootstrap: Bootstrap, metadata: SnapshotMetadata) -> MemberIdentity:
-    """Returns the identity of a new member whose log begins after `metadata`."""
+    """Returns the identity of a new member whose log begins after `metadata.index`."""
     return MemberIdentity(
         bootstrap.cluster_id,
         f"{bootstrap.member_id:016x}",

@@ -128,7 +128,7 @@ class Journal:
     # Opening.
 
     def create(self, metadata: SnapshotMetadata) -> None:
-        """Creates an empty log that begins after `metadata`. Raises: StorageError, OSError."""
+        """Creates an empty log that begins after `metadata.index`. Raises: StorageError, OSError."""
         self._snapshot_metadata = metadata
         self._last_index = metadata.index
         self._hard_state = HardState(term=metadata.term, vote=0, commit=metadata.index)
