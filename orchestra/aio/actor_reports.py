@@ -10,7 +10,7 @@ ACTORS_MAX: Final = 2000
 
 
 def actors_report(process: str, actors: Sequence[ActorStatus]) -> pb.ActorsResponse:
-    """Returns at most ACTORS_MAX actors in their order, preferring those that have crashed or are high up."""
+    """Returns at most ACTORS_MAX actors in tree order, preferring crashed actors, then shallow ones."""
 
     def rank(index: int) -> tuple[bool, int]:
         return not actors[index].restarts, len(actors[index].ancestors)

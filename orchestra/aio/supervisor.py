@@ -1,4 +1,4 @@
-"""The supervision tree: runs actors, and logs, counts and restarts those that crash.
+"""The supervision tree: runs actors, and logs, counts and restarts each crashed actor.
 
 A supervisor that an actor enters with `async with` becomes a branch below that actor. So the status of a
 process's root supervisor has all its actors, and stopping or restarting an actor ends those below it.
@@ -317,7 +317,7 @@ class Supervisor:
 
 
 class Branch(Actor):
-    """An actor that only supervises others. Those that are added before it runs start with it, in order."""
+    """An actor that only supervises others. Actors added before `run` start with it, in order."""
 
     def __init__(self, name: str, actors: Mapping[str, Runnable | OnDemand[Runnable]] | None = None) -> None:
         self._branch_name = name
