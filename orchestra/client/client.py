@@ -29,6 +29,7 @@ from orchestra.pb import autoscaling, meta
 
 if TYPE_CHECKING:
     from orchestra.client.calls.backup_ledger import BackupLedgerCalls
+    from orchestra.client.calls.faults import FaultCalls
     from orchestra.client.calls.vpn import VpnCalls
     from orchestra.pb import insight_v1_pb2 as insight_pb
 
@@ -100,6 +101,13 @@ class Client(
         from orchestra.client.calls.backup_ledger import BackupLedgerCalls
 
         return BackupLedgerCalls(self._connection)
+
+    @property
+    def faults(self) -> "FaultCalls":
+        """The calls that inject faults and probe Services, for chaos tests."""
+        from orchestra.client.calls.faults import FaultCalls
+
+        return FaultCalls(self._connection)
 
     @property
     def vpn(self) -> "VpnCalls":

@@ -1,0 +1,54 @@
+"""The client's calls that inject faults and probe Services, which `faults_v1.proto` documents."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, cast
+
+from orchestra.aio.rpc.services import stub
+from orchestra.client.connection import Connection, Endpoint
+from orchestra.objects.faults.traffic import Traffic
+from orchestra.pb import faults_v1_pb2 as pb
+
+if TYPE_CHECKING:
+    from orchestra.pb.faults_v1_pb2_grpc import FaultsAsyncStub
+
+# These calls wait for the affected machine, for which the usual timeout is too short.
+_CHANGE_SECONDS = 60.0
+
+
+def _faults(endpoint: Endpoint) -> "FaultsAsyncStub":
+    service = pb.DESCRIPTOR.services_by_name["Faults"]
+    return cast("FaultsAsyncStub", stub(endpoint.channel, service, endpoint.metadata))
+
+
+class FaultCalls:
+    """Injects faults into a running cluster, as an administrator. Every method may raise ApiError."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._unary = connection.unary
+
+    async def inject(self, request: pb.InjectRequest) -> pb.Fault:
+        """Injects a fault, and returns once it has taken effect.
+
+        Raises: PreconditionFailed if it would break the masters' quorum or may lose writes, unless allowed.
+        """
+        return await self._unary(lambda at: _faults(at).Inject, request, write=True, timeout=_CHANGE_SECONDS)
+
+    async def undo(self, fault_id: str) -> pb.Fault:
+        """Ends a fault before its deadline, and returns once it is undone."""
+        request = pb.UndoRequest(id=fault_id)
+        return await self._unary(lambda at: _faults(at).Undo, request, write=False, timeout=_CHANGE_SECONDS)
+
+    async def list(self) -> Sequence[pb.Fault]:
+        """Returns the active faults, and those that have ended recently."""
+        return (await self._unary(lambda at: _faults(at).List, pb.ListRequest(), write=False)).faults
+
+    async def start_probe(self, node: str, targets: Sequence[pb.ProbeTarget], seconds: float) -> pb.Probe:
+        """Makes a node send requests to Services for this long."""
+        request = pb.StartProbeRequest(node=node, targets=targets, duration_ms=round(seconds * 1000))
+        return await self._unary(lambda at: _faults(at).StartProbe, request, write=True)
+
+    async def read_probe(self, probe: pb.Probe, *, stop: bool = False) -> Sequence[Traffic]:
+        """Returns the results so far, one for each of the probe's targets."""
+        request = pb.ReadProbeRequest(probe=probe, stop=stop)
+        response = await self._unary(lambda at: _faults(at).ReadProbe, request, write=False)
+        return [Traffic.from_message(each) for each in response.results]
