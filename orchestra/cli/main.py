@@ -112,6 +112,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "actors": ("verbs.actors", _TROUBLE, "Show the supervision tree of a master or an agent"),
     "why": ("verbs.why", _TROUBLE, "Explain why a site or an application is down, or a pod is unscheduled"),
     "notify": ("verbs.notify", _TROUBLE, "Send the cluster's problems to your phone, mail or chat"),
+    "chaos": ("verbs.chaos", _TROUBLE, "Inject faults, and see whether applications survive a node's loss"),
     "can-reach": ("verbs.can_reach", _TROUBLE, "Check whether NetworkPolicies allow a connection"),
     "describe": ("verbs.describe", _TROUBLE, "Show details of a resource or of a group of resources"),
     "logs": ("verbs.logs", _TROUBLE, "Print the output of a container"),
