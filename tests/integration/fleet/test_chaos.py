@@ -78,7 +78,8 @@ async def check_refusals(laptop):
     said = await laptop.type("orchestra chaos power-off pi2", 2)
     assert "power cut of node pi2 for 30 s" in said
     assert "add --yes" in said
-    await laptop.type("orchestra user create ada --role=edit >ada.yaml")
+    await laptop.type("orchestra user create ada >ada.yaml")
+    await laptop.type("orchestra create clusterrolebinding ada --clusterrole=admin --user=ada")
     for words in ("power-off pi2 --yes", "rehearse --yes", "undo --all"):
         assert "Forbidden" in await laptop.type(f"ORCHESTRA_CONFIG=ada.yaml orchestra chaos {words}", 1)
     assert (await json_of(laptop, "list"))["faults"] == []
