@@ -187,6 +187,14 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # A backup pauses the pods of all tenants, and makes an older one expire.
         "BackUp": _admin_rule("create", "snapshots"),
     },
+    # A fault stops the pods of all tenants, and a probe reaches their Services.
+    "faults.v1.Faults": {
+        "Inject": _admin_rule("create", "faults"),
+        "Undo": _admin_rule("delete", "faults", "id"),
+        "List": requires_orchestra_right("list", "faults"),
+        "StartProbe": _admin_rule("create", "probes", "node"),
+        "ReadProbe": _admin_rule("get", "probes"),
+    },
     "agent.v1.Agents": {
         # Session's handler checks the name of the node that registers. The Push calls must present a random
         # ID that was sent only to that node.
