@@ -41,6 +41,7 @@ _GETSETELEM = _SUBSYSTEM << 8 | 13
 _DELSETELEM = _SUBSYSTEM << 8 | 14
 # This notification ends each transaction.
 _NEWGEN = _SUBSYSTEM << 8 | 15
+_GETOBJ = _SUBSYSTEM << 8 | 19
 # Each message body begins with struct nfgenmsg, whose first byte is the family. Attributes follow.
 _NFGENMSG_BYTES = 4
 # Attribute types. A number's meaning depends on the type of the message.
@@ -48,6 +49,11 @@ _TABLE = 1  # NFTA_TABLE_NAME. Messages about rules and set elements also name t
 _CHAIN = 2  # NFTA_RULE_CHAIN
 _SET = 2  # NFTA_SET_ELEM_LIST_SET
 _ELEMENTS = 3  # NFTA_SET_ELEM_LIST_ELEMENTS
+_OBJECT_NAME = 2  # NFTA_OBJ_NAME
+_OBJECT_TYPE = 3  # NFTA_OBJ_TYPE
+_OBJECT_DATA = 4  # NFTA_OBJ_DATA
+_PACKETS = 2  # NFTA_COUNTER_PACKETS
+_COUNTER_TYPE: Final = struct.pack("!I", 1)  # NFT_OBJECT_COUNTER
 # The types and the body of the two messages that delimit a transaction.
 _BATCH_BEGIN = 16
 _BATCH_END = 17
@@ -67,6 +73,11 @@ def find_program(name: str = "nft") -> str:
 @netns.in_pod_network
 def commit(commands: Iterable[str]) -> None:
     """Runs the commands as one transaction, so that all of them take effect or none. Raises: OSError."""
+    commit_here(commands)
+
+
+def commit_here(commands: Iterable[str]) -> None:
+    """Like `commit`, but in this thread's network namespace, even if the pod network is in another."""
     # nft reads from a file, not a pipe: if the agent died while it wrote to a pipe, nft would commit the
     # first half.
     with open(syscalls.memfd_create("rules"), "w+") as file:
@@ -99,6 +110,20 @@ def dump_set_elements(connection: Netlink, family: int, table: str, name: str) -
     for body in connection.iter_replies(_GETSETELEM, request, DUMP):
         for _, encoded in iter_attributes(decode_attributes(body, _NFGENMSG_BYTES)[_ELEMENTS]):
             yield decode_attributes(encoded)
+
+
+def count_rules(connection: Netlink, family: int, table: str) -> int:
+    """Returns the number of rules in a table, or 0 if it does not exist. Raises: OSError."""
+    return len(connection.request(_GETRULE, bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table), DUMP))
+
+
+def counted_packets(connection: Netlink, family: int, table: str, counter: str) -> int:
+    """Returns the number of packets in a named counter. Raises: OSError."""
+    request = bytes((family, 0, 0, 0)) + encode_attribute(_TABLE, table)
+    request += encode_attribute(_OBJECT_NAME, counter) + encode_attribute(_OBJECT_TYPE, _COUNTER_TYPE)
+    (reply,) = connection.request(_GETOBJ, request)
+    values = decode_attributes(decode_attributes(reply, _NFGENMSG_BYTES)[_OBJECT_DATA])
+    return int.from_bytes(values[_PACKETS], "big")
 
 
 def has_rules(version: int, table: str, chain: str) -> bool:
