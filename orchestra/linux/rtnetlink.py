@@ -64,6 +64,7 @@ _GETNETCONF = 82
 _IFLA_ADDRESS = 1
 _IFLA_IFNAME = 3
 _IFLA_MTU = 4
+_IFLA_MASTER = 10
 _IFLA_LINKINFO = 18
 _IFLA_IFALIAS = 20
 _IFLA_NET_NS_FD = 28
@@ -296,6 +297,10 @@ class Rtnetlink(Netlink):
         body = _LINK.pack(0, link, _IFF_UP, _IFF_UP) + (encode_attribute(_IFLA_MTU, mtu) if mtu else b"")
         self.request(_SETLINK, body + (encode_attribute(_IFLA_ADDRESS, mac) if mac else b""))
 
+    def join_bridge(self, link: int, bridge: int) -> None:
+        """Makes a device a port of a bridge."""
+        self.request(_SETLINK, _LINK.pack(0, link, 0, 0) + encode_attribute(_IFLA_MASTER, bridge))
+
     def set_alias(self, link: int, alias: str) -> None:
         self.request(_SETLINK, _LINK.pack(0, link, 0, 0) + encode_attribute(_IFLA_IFALIAS, alias))
 
@@ -319,10 +324,10 @@ class Rtnetlink(Netlink):
                 found.append(AssignedAddress(ip, prefix, link))
         return found
 
-    def add_address(self, link: int, ip: Ip) -> None:
-        """Adds a /32 or /128 address to a device. It works at once, without duplicate address detection."""
+    def add_address(self, link: int, ip: Ip, prefix: int | None = None) -> None:
+        """Adds an address, by default a /32 or /128. It works at once, without duplicate address detection."""
         flags = _IFA_F_NODAD if ip.version == 6 else 0
-        head = _ADDRESS.pack(family_of(ip), ip.max_prefixlen, flags, link)
+        head = _ADDRESS.pack(family_of(ip), prefix or ip.max_prefixlen, flags, link)
         self.request(_NEWADDR, head + encode_attribute(_IFA_LOCAL, ip.packed), CREATE_OR_REPLACE)
 
     def set_virtual_ip(self, link: int, ip: Ip, lifetime_seconds: int) -> None:

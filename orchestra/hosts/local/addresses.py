@@ -43,18 +43,19 @@ _MASTERS_FILE = "masters.json"
 
 @dataclass(frozen=True, slots=True)
 class AddressBlock:
-    """The loopback addresses 127.77.<number>.0/24, reserved for this cluster while `lock` is open."""
+    """The addresses <prefix>.<number>.0/24, reserved for this cluster while `lock` is open."""
 
     number: int
     lock: socket.socket
+    prefix: str = "127.77"
 
     def address(self, agent: int) -> str:
         """The address of agent 1, 2, …"""
-        return f"127.77.{self.number}.{_AGENT_ADDRESS_OFFSET + agent}"
+        return f"{self.prefix}.{self.number}.{_AGENT_ADDRESS_OFFSET + agent}"
 
     def master_address(self, master: int) -> str:
         """The address at which master 1, 2, … serves the other masters, and its etcd-compatible API."""
-        return f"127.77.{self.number}.{master}"
+        return f"{self.prefix}.{self.number}.{master}"
 
 
 def reserve_block(wanted: int | None = None, *, is_persistent: bool = False) -> AddressBlock:

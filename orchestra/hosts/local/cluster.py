@@ -166,11 +166,9 @@ class LocalCluster:
         else:
             self.data_dir = self._given_dir.absolute()
         self._lock_data_dir()
-        count = self._master_count
-        self._block = reserve_for_masters(self.data_dir, masters=count)
-        self.servers = api_addresses(self._block, count, self._wanted_port, exact=self._exact_port)
+        self._block, self.servers = self._reserve_addresses()
         self.server = ",".join(self.servers.values())
-        if self._balanced and count > 1:
+        if self._balanced and self._master_count > 1:
             addresses = list(self.servers.values())
             front_address = balancer_address(self._block, addresses)
             self._master_flags = [*self._master_flags, f"--cluster-address={front_address}"]
@@ -183,6 +181,12 @@ class LocalCluster:
             await self._start_member(self._create_master(name))
         for number in range(1, self._agent_count + 1):
             await self._start_member(self._create_agent(number))
+
+    def _reserve_addresses(self) -> tuple[AddressBlock, dict[str, str]]:
+        """Returns the cluster's block, and the API address of each master."""
+        count = self._master_count
+        block = reserve_for_masters(self.data_dir, masters=count)
+        return block, api_addresses(block, count, self._wanted_port, exact=self._exact_port)
 
     def members(self) -> list[LocalProcess]:
         """The masters, the agents, and the load balancer if there is one."""

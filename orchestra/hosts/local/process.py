@@ -4,10 +4,10 @@ import asyncio
 import os
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import BinaryIO, Protocol, TypeAlias
 
 from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 
@@ -52,6 +52,19 @@ class ChildProcess(Protocol):
     def kill(self) -> None: ...
 
 
+# Starts a command with an environment, a descriptor as standard input, and a file for all its output.
+Launcher: TypeAlias = Callable[[Sequence[str], Mapping[str, str], int, BinaryIO], Awaitable[ChildProcess]]
+
+
+async def launch_here(
+    command: Sequence[str], environment: Mapping[str, str], stdin: int, output: BinaryIO
+) -> ChildProcess:
+    """The `Launcher` for this process's own namespaces."""
+    return await asyncio.create_subprocess_exec(
+        *command, stdin=stdin, stdout=output, stderr=output, env=environment, start_new_session=True
+    )
+
+
 @dataclass(slots=True)
 class LocalProcess:
     """A master's, an agent's or the load balancer's process. The object stays the same across restarts."""
@@ -77,6 +90,7 @@ class LocalProcess:
     watcher: asyncio.Task[None] | None = None
     # Lets a caller wait for an automatic restart. It is cleared while one is pending, and set at each start.
     started: asyncio.Event = field(default_factory=asyncio.Event)
+    launch: Launcher = launch_here
 
     @property
     def pid(self) -> int:
@@ -92,16 +106,9 @@ class LocalProcess:
         read_end, write_end = os.pipe()
         try:
             with self.log_path.open("ab") as output:
-                self.process = await asyncio.create_subprocess_exec(
-                    # -P keeps files in the current folder from being imported as modules.
-                    *(sys.executable, "-P", "-X", "utf8", "-m", self.module),
-                    *self.arguments,
-                    stdin=read_end,
-                    stdout=output,
-                    stderr=output,
-                    env=environment,
-                    start_new_session=True,
-                )
+                # -P keeps files in the current folder from being imported as modules.
+                command = (sys.executable, "-P", "-X", "utf8", "-m", self.module, *self.arguments)
+                self.process = await self.launch(command, environment, read_end, output)
         except BaseException:
             os.close(write_end)
             raise

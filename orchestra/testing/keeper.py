@@ -1,0 +1,170 @@
+"""The process that removes a test cluster, also if the test was killed. Until then it serves the gateway.
+
+It starts before everything else, in a session of its own, and stays in the host's network. It cleans up when
+its standard input has a byte or ends, or when the test's process ends.
+"""
+
+import asyncio
+import contextlib
+import fcntl
+import json
+import os
+import signal
+import socket
+import sys
+import time
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.testing.gateway import Gateway
+
+FOLDER_PREFIX: Final = "orchestra-test-"
+# Every master, agent and machine of a cluster has the cluster's folder in this environment variable.
+FOLDER_VARIABLE: Final = "ORCHESTRA_TEST_FOLDER"
+# The keeper locks this file in the folder.
+_LOCK_FILE: Final = "keeper.lock"
+_KILL_SECONDS: Final = 30.0
+
+
+class Settings(NamedTuple):
+    """The first line of the keeper's standard input, as JSON."""
+
+    folder: str
+    # Whether the folder stays, with its logs and data.
+    keeps_folder: bool
+    cache_secret: str
+    internet: bool
+    # Inherited descriptors: a pidfd of the test's process, and the gateway's sockets, each -1 if it has none.
+    test_process: int
+    cache: int
+    outbound: int
+    dns: int
+
+
+class Keeper:
+    """The test's side."""
+
+    def __init__(self, process: asyncio.subprocess.Process) -> None:
+        self._process = process
+
+    @classmethod
+    async def start(cls, settings: Settings) -> "Keeper":
+        descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
+        with open(f"{settings.folder}/keeper.log", "ab") as log:
+            process = await asyncio.create_subprocess_exec(
+                sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
+                stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],
+                cwd="/", start_new_session=True,
+            )  # fmt: skip
+        assert process.stdin is not None
+        process.stdin.write(f"{json.dumps(settings)}\n".encode())
+        return cls(process)
+
+    async def clean_up(self) -> str:
+        """Has the cluster removed. Returns what has failed, or ""."""
+        output, _ = await self._process.communicate(b".")
+        if not self._process.returncode:
+            return ""
+        return output.decode(errors="replace").strip() or f"its keeper ended with {self._process.returncode}"
+
+
+def _marked_processes(folder: Path) -> list[int]:
+    marker = os.fsencode(f"{FOLDER_VARIABLE}={folder}")
+    found = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        # The process may have ended, or belong to another user.
+        with contextlib.suppress(OSError):
+            if marker in Path(f"/proc/{name}/environ").read_bytes().split(b"\0"):
+                found.append(int(name))
+    return found
+
+
+async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
+    """Kills a cluster's processes, and removes its cgroups and its folder. Raises: OrchestraError, OSError."""
+    from orchestra.hosts.local.temporary import remove_temporary
+    from orchestra_agent.daemon.cleanup import stop_leftovers
+    from orchestra_agent.runtime.launcher import clear_leftovers
+
+    deadline = time.monotonic() + _KILL_SECONDS
+    while pids := _marked_processes(folder):
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"the processes {pids} do not end")
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
+        await asyncio.sleep(0.005)
+    for node in folder.glob("n*/"):
+        # This kills at once, and also what is frozen. `stop_leftovers` would wait for the pods to end.
+        clear_leftovers(node)
+        await stop_leftovers(node)
+    if not keeps_folder:
+        remove_temporary(folder, keeps_volumes=False)
+
+
+async def _remove_abandoned(parent: Path) -> None:
+    """Removes this user's clusters whose keepers were killed too."""
+    for folder in parent.glob(f"{FOLDER_PREFIX}*"):
+        try:
+            # Not `open`, which would create the file of a cluster that is just starting.
+            lock = os.open(folder / _LOCK_FILE, os.O_RDWR | os.O_NOFOLLOW)
+        except OSError:
+            continue
+        try:
+            if folder.lstat().st_uid == os.geteuid() == os.fstat(lock).st_uid:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                await remove_cluster(folder, keeps_folder=False)
+        except (BlockingIOError, FileNotFoundError):
+            # Its keeper lives, or has just removed it.
+            continue
+        finally:
+            os.close(lock)
+
+
+def _lock(folder: Path) -> None:
+    """Locks the folder until this process ends. The file gets its name only when it is locked."""
+    lock = os.open(folder / f"{_LOCK_FILE}.new", os.O_RDWR | os.O_CREAT, 0o600)
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    os.rename(folder / f"{_LOCK_FILE}.new", folder / _LOCK_FILE)
+
+
+async def _keep(settings: Settings) -> None:
+    folder = Path(settings.folder)
+    loop = asyncio.get_running_loop()
+    end = asyncio.Event()
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        loop.add_signal_handler(number, end.set)
+    # A process that the test has forked keeps standard input open.
+    for descriptor in (0, settings.test_process):
+        loop.add_reader(descriptor, end.set)
+    try:
+        if not settings.keeps_folder:
+            _lock(folder)
+        gateway = Gateway(settings.cache_secret, internet=settings.internet)
+        descriptors = (settings.cache, settings.outbound, settings.dns)
+        cache, outbound, dns = (socket.socket(fileno=fd) if fd >= 0 else None for fd in descriptors)
+        async with gateway.serving(cache, outbound, dns):
+            await end.wait()
+    finally:
+        for descriptor in (0, settings.test_process):
+            loop.remove_reader(descriptor)
+        await remove_cluster(folder, keeps_folder=settings.keeps_folder)
+    if not settings.keeps_folder:
+        await _remove_abandoned(folder.parent)
+
+
+def main() -> int:
+    from orchestra.base.errors import OrchestraError
+
+    # Unbuffered, because the byte that asks for the clean-up may follow at once.
+    with open(0, "rb", buffering=0, closefd=False) as stdin:
+        settings = Settings(*json.loads(stdin.readline()))
+    try:
+        asyncio.run(_keep(settings))
+    except (OrchestraError, OSError) as error:
+        print(error)
+        return 1
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,125 @@
+"""Starts the masters and agents of a test cluster, each on its machine."""
+
+import asyncio
+import json
+import os
+import socket
+import sys
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from orchestra.hosts.local.addresses import DEFAULT_PORT, AddressBlock
+from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.hosts.local.process import LocalProcess
+from orchestra.testing.errors import ClusterError
+from orchestra.testing.machines.isolated import IsolatedMachine
+from orchestra.testing.machines.machine import Machine
+from orchestra.testing.machines.switch import PREFIX, Switch
+
+
+class Secrets(NamedTuple):
+    """What `bootstrap.py` prints."""
+
+    # The CA certificates as PEM, and the administrator's bearer token.
+    authorities: str
+    token: str
+    node_join: str
+    master_join: str
+
+
+class Daemons(LocalCluster):
+    """A LocalCluster that restarts nothing. With a switch, each master and agent gets an isolated machine.
+
+    `variables` are added to the environment of every process.
+    """
+
+    def __init__(
+        self,
+        *,
+        nodes: int,
+        masters: int,
+        data_dir: Path,
+        master_flags: Sequence[str],
+        agent_flags: Sequence[str],
+        variables: Mapping[str, str],
+        switch: Switch | None,
+        report: Callable[[str], None],
+    ) -> None:
+        super().__init__(
+            nodes, masters=masters, data_dir=data_dir, port=0, master_flags=master_flags,
+            agent_flags=agent_flags, keep=False, balanced=switch is None, report=report,
+        )  # fmt: skip
+        self._variables = variables
+        self._switch = switch
+        self._initial_token = os.urandom(16).hex()
+        self._secrets: asyncio.Task[Secrets] | None = None
+        self.machines: dict[str, Machine] = {}
+
+    def _reserve_addresses(self) -> tuple[AddressBlock, dict[str, str]]:
+        if self._switch is None:
+            return super()._reserve_addresses()
+        # No other cluster shares the switch, so the lock need not be bound.
+        block = AddressBlock(0, socket.socket(socket.AF_UNIX), PREFIX)
+        numbers = range(1, self._master_count + 1)
+        return block, {f"m{number}": f"{block.master_address(number)}:{DEFAULT_PORT}" for number in numbers}
+
+    async def _start_member(self, member: LocalProcess) -> None:
+        if member is not self.balancer and not member.restarts:
+            await self._provide_machine(member)
+        member.stopping = False
+        await super()._start_member(member)
+
+    async def _provide_machine(self, member: LocalProcess) -> None:
+        """Boots the machine of a new master or agent, and completes the daemon's flags."""
+        name = member.name
+        address = self.address(name) if name in self.agents else self.servers[name].rpartition(":")[0]
+        if self._switch is None:
+            machine = Machine(member, address, self._variables)
+        else:
+            machine = IsolatedMachine(member, address, self._variables, self._switch)
+        self.machines[name] = machine
+        await machine.power_on()
+        member.launch = machine.launch
+        # As on a real machine, pods outlive their agent. The keeper ends them.
+        arguments = [word for word in member.arguments if word != "--stop-pods"]
+        if "--initial-cluster" in arguments:
+            arguments += ["--token", self._initial_token]
+        elif "--join" in arguments:
+            arguments += ["--token", (await self.secrets()).master_join]
+        elif name in self.agents and self._switch is not None:
+            arguments += ["--join", (await self.secrets()).node_join]
+        member.arguments = arguments
+
+    async def secrets(self) -> Secrets:
+        """Waits until the masters serve. Raises: ClusterError."""
+        if self._secrets is None:
+            self._secrets = asyncio.create_task(self._bootstrap())
+        return await self._secrets
+
+    async def _bootstrap(self) -> Secrets:
+        command = [sys.executable, "-P", "-m", "orchestra.testing.machines.bootstrap", self.servers["m1"]]
+        with tempfile.TemporaryFile(dir=self.data_dir) as output, open(os.devnull, "rb") as nothing:
+            process = await self.machines["m1"].launch(command, os.environ, nothing.fileno(), output)
+            code = await process.wait()
+            output.seek(0)
+            text = output.read().decode(errors="replace")
+        if code:
+            raise ClusterError(f"the cluster's administrator cannot be created: {text.strip()}")
+        return Secrets(**json.loads(text.splitlines()[-1]))
+
+    def forget_master(self, name: str) -> None:
+        """Drops a master whose machine is off."""
+        del self.masters[name], self.servers[name], self.machines[name]
+
+    async def stop(self) -> None:
+        """Kills the masters and agents at once. The keeper removes what they leave."""
+        if self._secrets is not None:
+            self._secrets.cancel()
+        for machine in self.machines.values():
+            await (machine.halt() if isinstance(machine, IsolatedMachine) else machine.kill_daemon())
+        await super().stop()
+
+    async def _stop_orphaned_pods(self) -> None:
+        """Leaves them to the keeper."""
