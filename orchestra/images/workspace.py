@@ -19,8 +19,8 @@ from orchestra.images.oci.digests import digest_of
 
 # The subfolders of the cache. `orchestra uninstall` deletes them.
 CacheKind = Literal[
-    "debian", "haproxies", "layers", "libraries", "packages", "programs", "pythons", "rattler", "releases",
-    "wheels",
+    "debian", "haproxies", "images", "layers", "libraries", "packages", "programs", "pythons", "rattler",
+    "releases", "wheels",
 ]  # fmt: skip
 
 

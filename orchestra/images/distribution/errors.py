@@ -21,6 +21,11 @@ class RegistryError(OrchestraError):
         """Whether another attempt, or another server of the same registry, may succeed."""
         return self.status in (0, 408) or self.status >= 500
 
+    @property
+    def is_outage(self) -> bool:
+        """Whether the registry is unreachable, failing or rate-limiting, so it said nothing of the image."""
+        return self.is_transient or self.status == 429
+
 
 def error_text_of(body: bytes) -> str:
     """Returns the messages in the body of an error response, as one short line that is safe to print."""
