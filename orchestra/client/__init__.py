@@ -1,4 +1,4 @@
-"""The public Python client for Orchestra's API, based on asyncio.
+"""The public Python clients for Orchestra's API: `Client` for asyncio, and `SyncClient` for other programs.
 
     import asyncio
     from orchestra.client import Client
@@ -14,7 +14,7 @@
 
 `Client` takes the address of one or more of the cluster's masters (API servers). To reach the processes in
 pods, use `client.logs`, `client.exec`, `client.attach` and `client.port_forward`. `proxy_request` sends an
-HTTP request to a pod or a Service.
+HTTP request to a pod or a Service. `SyncClient` has the same methods, which block, and `sync_proxy_request`.
 
 An `Exchange` is a two-way stream to a command, to an attached container or to a port of a pod. An `Output` is
 one chunk of bytes received from it. A `CommandResult` has a finished command's exit code and whole output.
@@ -38,6 +38,9 @@ if TYPE_CHECKING:
     from orchestra.client.exchange import CommandResult, Exchange, Output
     from orchestra.client.forward import PortForward
     from orchestra.client.proxy import ProxyResponse, proxy_request
+    from orchestra.client.sync.client import SyncClient
+    from orchestra.client.sync.proxy import sync_proxy_request
+    from orchestra.client.sync.streams import SyncExchange, SyncLogStream, SyncPortForward, SyncWatch
     from orchestra.client.types import ObjectList, WatchEvent
 
 __all__ = (
@@ -49,8 +52,14 @@ __all__ = (
     "Output",
     "PortForward",
     "ProxyResponse",
+    "SyncClient",
+    "SyncExchange",
+    "SyncLogStream",
+    "SyncPortForward",
+    "SyncWatch",
     "WatchEvent",
     "proxy_request",
+    "sync_proxy_request",
 )
 
 _MODULES = {
@@ -62,8 +71,14 @@ _MODULES = {
     "Output": "exchange",
     "PortForward": "forward",
     "ProxyResponse": "proxy",
+    "SyncClient": "sync.client",
+    "SyncExchange": "sync.streams",
+    "SyncLogStream": "sync.streams",
+    "SyncPortForward": "sync.streams",
+    "SyncWatch": "sync.streams",
     "WatchEvent": "types",
     "proxy_request": "proxy",
+    "sync_proxy_request": "sync.proxy",
 }
 
 

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
+from orchestra.aio.rpc.channel import open_channel
 from orchestra.base.errors import BadRequest, Expired
 from orchestra.client.calls.backups import BackupCalls
 from orchestra.client.calls.images import ImageCalls
@@ -18,7 +19,7 @@ from orchestra.client.calls.security import SecurityCalls
 from orchestra.client.calls.sites import SiteCalls
 from orchestra.client.calls.usage import UsageCalls
 from orchestra.client.calls.writes import WriteCalls
-from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection
+from orchestra.client.connection import RETRY_SECONDS_DEFAULT, Connection, OpenChannel
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.requests import from_envelope, kind_fields
 from orchestra.client.streams import Watch
@@ -52,6 +53,7 @@ class Client(
 
     It switches to another address when a master cannot be reached. Returned objects are not shared, so the
     caller may modify them. A failed call raises ApiError; `timeout` is the call's deadline in seconds.
+    It belongs to one event loop. Programs without asyncio use `SyncClient`.
 
     target, credentials: by default they come from the environment, from ~/.orchestra/config.yaml or, inside a
         pod, from its ServiceAccount.
@@ -86,9 +88,13 @@ class Client(
             retry_seconds=retry_seconds,
             credentials=credentials,
             warn=on_warning,
+            opener=self._channel_opener(),
         )
         self._field_manager = field_manager
         self._definitions = {}
+
+    def _channel_opener(self) -> OpenChannel:
+        return open_channel
 
     @property
     def target(self) -> str:

@@ -8,14 +8,14 @@ import asyncio
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.racing import first_to_succeed
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import check_address, open_channel
-from orchestra.aio.rpc.contract import CallError, Code, Metadata
-from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT
+from orchestra.aio.rpc.contract import CallError, Channel, Code, Metadata, Tls
+from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT, Keepalive
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
@@ -54,6 +54,12 @@ PROBE_TIMEOUT_SECONDS = 0.8
 _PLAIN_TEXT = Anonymous()
 
 
+class OpenChannel(Protocol):
+    """Returns a channel to one master, as `open_channel` does."""
+
+    def __call__(self, target: str, *, keepalive: Keepalive | None, tls: Tls | None) -> Channel: ...
+
+
 class Endpoint:
     """One master's channel and stubs. It counts its calls, so that it can be closed after the last one.
 
@@ -61,9 +67,16 @@ class Endpoint:
         have a short timeout, so that there is time left to retry a call at another master.
     """
 
-    def __init__(self, address: str, credentials: Authentication, *, several: bool = False) -> None:
+    def __init__(
+        self,
+        address: str,
+        credentials: Authentication,
+        *,
+        several: bool = False,
+        opener: OpenChannel = open_channel,
+    ) -> None:
         self.address = address
-        self.channel = open_channel(
+        self.channel = opener(
             address, keepalive=FAILOVER_KEEPALIVE if several else None, tls=credentials.tls(address)
         )
         # A function that returns the gRPC metadata (headers) to send with each call.
@@ -89,9 +102,11 @@ class Endpoint:
         self._on_idle: Callable[[Endpoint], None] | None = None
 
     @classmethod
-    async def connect(cls, address: str, credentials: Authentication) -> "Endpoint":
+    async def connect(
+        cls, address: str, credentials: Authentication, opener: OpenChannel = open_channel
+    ) -> "Endpoint":
         """Connects to one of several masters. Raises: ConnectionRefusedError."""
-        endpoint = cls(address, credentials, several=True)
+        endpoint = cls(address, credentials, several=True, opener=opener)
         try:
             await endpoint.channel.connected()
         except BaseException:
@@ -171,8 +186,12 @@ class Connection:
         retry_seconds: float,
         credentials: Authentication = _PLAIN_TEXT,
         warn: Callable[[str], None] | None = None,
+        opener: OpenChannel = open_channel,
     ) -> None:
         self._credentials = credentials
+        self._opener = opener
+        # The event loop to which the endpoints belong.
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._warn = warn or (lambda text: log.warning("the master warns", warning=text))
         # An error message about a master that is running but unusable, such as one with an untrusted
         # certificate; or "".
@@ -216,9 +235,16 @@ class Connection:
 
         Raises: Unavailable when none answers before the attempts are over; UsageError after close().
         """
+        loop = asyncio.get_running_loop()
+        if self._endpoint is not None and loop is not self._loop:
+            raise UsageError(
+                "this Client is connected in another event loop, as after an earlier asyncio.run(): "
+                "use orchestra.client.SyncClient in synchronous code, or one Client for each event loop"
+            )
+        self._loop = loop
         while self._endpoint is None and not self._closed:
             if len(self._addresses) == 1:
-                self._endpoint = Endpoint(self._addresses[0], self._credentials)
+                self._endpoint = Endpoint(self._addresses[0], self._credentials, opener=self._opener)
                 break
             if self._choosing is None:
                 self._choosing = asyncio.ensure_future(self._choose())
@@ -242,7 +268,7 @@ class Connection:
 
     async def _connect(self, address: str) -> Endpoint:
         try:
-            return await Endpoint.connect(address, self._credentials)
+            return await Endpoint.connect(address, self._credentials, self._opener)
         except ConnectionRefusedError as error:
             cause = str(error).partition(f"{address}: ")[2]
             if advice := causes.advice(cause):
@@ -359,6 +385,9 @@ class Connection:
         if self._endpoint is not None:
             endpoints.append(self._endpoint)
         self._endpoint = None
+        if self._loop is not None and self._loop.is_closed():
+            # The channels cannot run any more, and are left to the garbage collector.
+            return
         for endpoint in endpoints:
             self._close_retired(endpoint)
         if self._choosing is not None:

@@ -6,13 +6,13 @@ has to find. If it stops finding one, it reports the comment as unused.
 
 from typing import Any, assert_type
 
-from orchestra.client import Client
+from orchestra.client import Client, CommandResult, ProxyResponse, SyncClient, sync_proxy_request
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
-from orchestra.pb import apps, core
+from orchestra.pb import apps, core, vpn_v1_pb2
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.contract import Request
 
@@ -60,3 +60,24 @@ async def public_client(client: Client) -> None:
     assert_type(await client.get("pods", "default", "web"), Any)
     assert_type((await client.list("widgets.example.com")).items, list[Any])
     assert_type(await client.create({"kind": "Pod"}), Any)
+
+
+def sync_client(client: SyncClient) -> None:
+    assert_type(client.get(POD, "default", "web"), core.Pod)
+    assert_type(client.list(DEPLOYMENT).items, list[apps.Deployment])
+    assert_type(client.create(core.Pod()), core.Pod)
+    assert_type(client.delete(POD, "default", "web"), tuple[core.Pod, bool])
+    with client.watch(POD) as watch:
+        assert_type(next(watch).obj, core.Pod | None)
+    with client.exec("default", "web", ["date"]) as command:
+        assert_type(command.communicate(), CommandResult)
+    assert_type(list(client.logs("default", "web")), list[bytes])
+    assert_type(list(client.snapshot()), list[bytes])
+    assert_type(client.vpn.gateway(), vpn_v1_pb2.GatewayStatus)
+    assert_type(sync_proxy_request(client, "pods", "default", "web"), ProxyResponse)
+    assert_type(client.get("pods", "default", "web"), Any)
+    assert_type(client.list("widgets.example.com").items, list[Any])
+    assert_type(client.create({"kind": "Pod"}), Any)
+    print(client.get(POD, "default", "web").spec.nodename)  # type: ignore[attr-defined]
+    client.list(POD, label="app=web")  # type: ignore[call-arg]
+    client.logs("default", "web", tail_lines="5")  # type: ignore[arg-type]

@@ -56,8 +56,8 @@ _CAUSES: Final = (
 )
 
 
-def call_error(error: grpc.aio.AioRpcError) -> CallError:
-    """Returns the CallError for a failed call."""
+def call_error(error: grpc.aio.AioRpcError | grpc.Call) -> CallError:
+    """Returns the CallError for a call that has ended."""
     code = CODES[error.code()]
     details = error.details() or ""
     trailing = metadata_of(error.trailing_metadata())
