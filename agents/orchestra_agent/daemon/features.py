@@ -18,12 +18,14 @@ if TYPE_CHECKING:
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
     from orchestra_agent.network.component_metrics.ports import ComponentPorts
+    from orchestra_agent.network.fallback.switch import Fallback
     from orchestra_agent.network.ingress.manager import IngressManager
     from orchestra_agent.network.node_network import NodeNetwork
     from orchestra_agent.network.pod_network.host_ports import PortReservations
     from orchestra_agent.network.published_ports.publisher import PortPublisher
     from orchestra_agent.network.published_ports.sources import PublisherSources
     from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+    from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
     from orchestra_agent.network.vpn.gateway import VpnGateway
     from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.pods.context import WorkerContext
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.contract import LongLeaseState
     from orchestra_agent.runtime.local import LocalRuntime
     from orchestra_agent.server.autoscaling.reporter import LoadReporter
+    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
     from orchestra_agent.settings import AgentSettings
     from orchestra_agent.volumes.csi.dependencies import CsiDependencies
     from orchestra_agent.volumes.csi.manager import CsiManager
@@ -134,6 +137,15 @@ def sites(settings: AgentSettings, session: MasterSession, network: NodeNetwork)
     from orchestra_agent.daemon.sites import SiteSupport
 
     return lambda: SiteSupport(settings.name, session, network, settings.data_dir / "kept", boot_id())
+
+
+def traffic_probes(
+    node: str, network: NodeNetwork, fallback: Fallback, proxy: NodePortProxy
+) -> Factory[ProbeRunner]:
+    from orchestra_agent.server.traffic_probes.dialing import ServiceDialer
+    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
+
+    return partial(ProbeRunner, ServiceDialer(node, network, fallback, proxy).connect)
 
 
 def vpn(settings: AgentSettings, network: NodeNetwork, synced: asyncio.Event) -> Factory[VpnGateway]:

@@ -174,6 +174,9 @@ class AgentParts:
         )
         self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
         self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))
+        self.traffic_probes = OnDemand(
+            partial(features.traffic_probes, settings.name, self.network, self.fallback, self.node_port_proxy)
+        )
         self.component_metrics = OnDemand(
             partial(features.component_metrics, self.network, address, self.ports)
         )

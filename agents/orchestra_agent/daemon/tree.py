@@ -69,6 +69,7 @@ async def start_tree(
     start("mirror-support", parts.mirror_support.run)
     start("restore-grace", parts.updates.run)
     start("scale-to-zero", parts.waker)
+    start("traffic-probes", parts.traffic_probes)
     start("loads", parts.loads)
     start("pressure", parts.evictions.run)
     if parts.settings.reboot_command:

@@ -152,6 +152,11 @@ class NodePortProxy:
         """Whether the proxy has a socket at a place."""
         return self._listeners.is_listening(place)
 
+    def endpoints_at(self, place: ProxyPort) -> frozenset[Address] | None:
+        """Returns the endpoints to which a port forwards, or None if the proxy has no route for it."""
+        balancer = self._balancers.get(place)
+        return None if balancer is None else balancer.route.addresses
+
     def reroute(self, key: ServiceKey) -> None:
         """Makes the next `sync` recompute a Service's routes."""
         self._changed_services.add(key)

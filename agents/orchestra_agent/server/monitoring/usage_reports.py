@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
     from orchestra_agent.network.vpn.gateway import VpnGateway
     from orchestra_agent.server.monitoring.history_readings import HistoryMeter
+    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
 
 log = get_logger("agent")
 
@@ -38,6 +39,7 @@ _PUSH_TIMEOUT_S: Final = 5.0
 
 class ReportedParts(MeteredParts, Protocol):
     network: NodeNetwork
+    traffic_probes: "OnDemand[ProbeRunner]"
     vpn: "OnDemand[VpnGateway]"
 
 
@@ -71,6 +73,8 @@ class UsageReporter:
                     report.deleted_pods.extend(await archiver.find(request.deleted_pods))
             elif request.vpn:
                 report.vpn = (await (await parts.vpn.get()).state()).SerializeToString()
+            elif request.HasField("probe"):
+                report.probe.CopyFrom(await (await parts.traffic_probes.get()).answer(request.probe))
             elif request.volumes:
                 report.volumes.extend(await meter.volumes.usage_of(request.volumes))
             elif request.mesh:

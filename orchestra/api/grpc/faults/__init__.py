@@ -1,15 +1,20 @@
 """The gRPC service Faults. Followers forward each call to the leader, which imports its code at first use."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import Message
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import NotSupported
 from orchestra.pb import faults_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
+
+if TYPE_CHECKING:
+    from orchestra.api.grpc.faults.probes import ProbeCalls
+    from orchestra.control.agents.hub import AgentHub
 
 FAULTS: Final = pb.DESCRIPTOR.services_by_name["Faults"]
 
@@ -40,11 +45,17 @@ class FaultsService:
         return pb.ListResponse()
 
     async def StartProbe(self, request: pb.StartProbeRequest, context: Context) -> pb.Probe | bytes:
-        if self._agents.hub is None:
+        if (hub := self._agents.hub) is None:
             return await self._forward("StartProbe", request, context)
-        raise NotSupported("this master cannot start probes")
+        return await (await self._probes(hub)).start(request)
 
     async def ReadProbe(self, request: pb.ReadProbeRequest, context: Context) -> pb.ReadProbeResponse | bytes:
-        if self._agents.hub is None:
+        if (hub := self._agents.hub) is None:
             return await self._forward("ReadProbe", request, context)
-        raise NotSupported("this master cannot read probes")
+        return await (await self._probes(hub)).read(request)
+
+    async def _probes(self, hub: "AgentHub") -> "ProbeCalls":
+        await import_in_thread("orchestra.api.grpc.faults.probes")
+        from orchestra.api.grpc.faults.probes import ProbeCalls
+
+        return ProbeCalls(self._objects, hub)

@@ -38,6 +38,10 @@ class UsageQueries:
         """Returns the node's state as the VPN's gateway, or None if the agent answers too late."""
         return await self._ask(session, agent.Measure(vpn=True))
 
+    async def ask_probe(self, session: AgentSession, query: agent.ProbeQuery) -> agent.UsageReport | None:
+        """Starts or reads a traffic probe. Returns None if the agent answers too late."""
+        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, probe=query))
+
     async def ask_sockets(self, session: AgentSession, uids: Collection[str]) -> agent.UsageReport | None:
         """Returns the sockets on which the given pods listen, or None if the agent answers too late."""
         # Agents older than Orchestra 0.6.0 ignore `sockets_of` and measure usage instead. With TOTALS they
