@@ -12,8 +12,6 @@ from typing import Final, NamedTuple
 from orchestra.testing.splicing import accept_forever, splice
 
 _CONNECT_SECONDS: Final = 30.0
-# How long the open connections through a machine get to end, before it has a fault.
-_DRAIN_SECONDS: Final = 0.3
 
 
 class Way(NamedTuple):
@@ -74,17 +72,8 @@ class Relays:
         self._servers.append(asyncio.create_task(accept_forever(listener, serve)))
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
-    async def drain(self, machine: str) -> None:
-        """Waits briefly for the connections through a machine to end."""
-        if tasks := self._through(machine):
-            await asyncio.wait(tasks, timeout=_DRAIN_SECONDS)
-
-    def reset(self, machine: str) -> None:
-        """Resets the connections through a machine that no longer answers."""
-        for task in self._through(machine):
-            task.cancel()
-
-    def _through(self, machine: str) -> list[asyncio.Task[object]]:
+    def connections_through(self, machine: str) -> list[asyncio.Task[object]]:
+        """Returns their tasks. Cancelling one resets its connection."""
         return [task for task, name in self._connections.items() if name == machine]
 
     async def close(self) -> None:

@@ -17,6 +17,7 @@ from orchestra.testing.errors import ClusterError
 from orchestra.testing.machines.isolated import IsolatedMachine
 from orchestra.testing.machines.machine import Machine
 from orchestra.testing.machines.switch import PREFIX, Switch
+from orchestra_agent.node.tree_removal import remove_tree
 
 
 class Secrets(NamedTuple):
@@ -54,6 +55,7 @@ class Daemons(LocalCluster):
         self._variables = variables
         self._switch = switch
         self._initial_token = os.urandom(16).hex()
+        self._joining_flags: Sequence[str] = ()
         self._secrets: asyncio.Task[Secrets] | None = None
         self.machines: dict[str, Machine] = {}
 
@@ -87,7 +89,7 @@ class Daemons(LocalCluster):
         if "--initial-cluster" in arguments:
             arguments += ["--token", self._initial_token]
         elif "--join" in arguments:
-            arguments += ["--token", (await self.secrets()).master_join]
+            arguments += ["--token", (await self.secrets()).master_join, *self._joining_flags]
         elif name in self.agents and self._switch is not None:
             arguments += ["--join", (await self.secrets()).node_join]
         member.arguments = arguments
@@ -109,9 +111,14 @@ class Daemons(LocalCluster):
             raise ClusterError(f"the cluster's administrator cannot be created: {text.strip()}")
         return Secrets(**json.loads(text.splitlines()[-1]))
 
-    def forget_master(self, name: str) -> None:
-        """Drops a master whose machine is off."""
-        del self.masters[name], self.servers[name], self.machines[name]
+    async def add_master(self, name: str, flags: Sequence[str]) -> None:
+        """Starts a master on a new machine, in place of any with this name."""
+        if (old := self.machines.get(name)) is not None:
+            await old.power_off()
+            await old.kill_daemon()
+            await asyncio.to_thread(remove_tree, old.data_dir)
+        self._joining_flags = flags
+        await self.join_master(name)
 
     async def stop(self) -> None:
         """Kills the masters and agents at once. The keeper removes what they leave."""

@@ -101,7 +101,7 @@ class IsolatedMachine(Machine):
                     syscalls.setns(namespace.fileno(), kind)
             return subprocess.Popen(
                 command, stdin=stdin, stdout=output, stderr=output, cwd=self.data_dir.parent,
-                env={**environment, **self._variables}, start_new_session=True,
+                env=self._environment(environment), start_new_session=True,
             )  # fmt: skip
 
         return _Child(_in_new_thread(start))
@@ -117,7 +117,7 @@ class IsolatedMachine(Machine):
             syscalls.unshare(sum(_NAMESPACES.values()))
             return subprocess.Popen(
                 command, stdin=read_end, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, cwd="/",
-                env={**os.environ, **self._variables}, start_new_session=True,
+                env=self._environment(os.environ), start_new_session=True,
             )  # fmt: skip
 
         try:

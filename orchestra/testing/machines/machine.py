@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from orchestra.hosts.local.process import ChildProcess, LocalProcess, descendants, launch_here
+from orchestra.testing.access import without_other_cluster
 from orchestra.testing.errors import FaultError
 
 # How long signalled processes may take to stop or to die, on a busy host.
@@ -62,7 +63,10 @@ class Machine:
     async def launch(
         self, command: Sequence[str], environment: Mapping[str, str], stdin: int, output: BinaryIO
     ) -> ChildProcess:
-        return await launch_here(command, {**environment, **self._variables}, stdin, output)
+        return await launch_here(command, self._environment(environment), stdin, output)
+
+    def _environment(self, inherited: Mapping[str, str]) -> dict[str, str]:
+        return {**without_other_cluster(inherited), **self._variables}
 
     async def power_on(self) -> None:
         # The daemon that `power_off` has frozen.

@@ -1,0 +1,120 @@
+"""What a test does with its cluster. `Cluster` and `AsyncCluster` offer each of these methods."""
+
+import os
+import shlex
+import textwrap
+from collections.abc import Sequence
+from typing import Final, TypeAlias
+
+from orchestra.objects.kinds import POD
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.testing.errors import ClusterError
+from orchestra.testing.machines.machine import Machine
+from orchestra.testing.readiness import wait_for_applications
+from orchestra.testing.running import RunningCluster
+
+Source: TypeAlias = str | os.PathLike[str]
+# The limit for a command, which may build or pull large images.
+_COMMAND_SECONDS: Final = 900.0
+_READY_SECONDS: Final = 120.0
+
+
+class Operations:
+    """The coroutines run on the cluster's event loop."""
+
+    def __init__(self, cluster: RunningCluster) -> None:
+        self._cluster = cluster
+
+    async def run(
+        self, command: str | Sequence[Source], *, stdin: str = "", timeout: float = _COMMAND_SECONDS
+    ) -> str:
+        """Runs `orchestra COMMAND` on the cluster, and returns its standard output.
+
+        A string is split into words as by a shell. Raises: CommandError.
+        """
+        arguments = shlex.split(command) if isinstance(command, str) else [*map(os.fspath, command)]
+        return await self._cluster.run(arguments, stdin.encode(), timeout)
+
+    async def apply(
+        self, *sources: Source, namespace: str = "", wait: bool = True, timeout: float = _READY_SECONDS
+    ) -> None:
+        """Applies manifests, folders of them, a Helm chart or a Compose file, and waits until they are ready.
+
+        A string with several lines is the text of manifests. Raises: CommandError, ClusterError.
+        """
+        if not sources:
+            raise ValueError("name what to apply")
+        texts = [each for each in sources if isinstance(each, str) and "\n" in each]
+        arguments = ["apply", *(f"--filename={os.fspath(each)}" for each in sources if each not in texts)]
+        if texts:
+            arguments.append("--filename=-")
+        if namespace:
+            arguments.append(f"--namespace={namespace}")
+        if wait:
+            arguments += ["--wait", f"--timeout={timeout:g}s"]
+        await self.run(arguments, stdin="\n---\n".join(map(textwrap.dedent, texts)))
+
+    async def load_image(self, source: Source, name: str = "") -> None:
+        """Makes a local image available to all nodes. Raises: CommandError, ClusterError.
+
+        source: a folder with or without a Dockerfile, a wheel, a program, an archive of `docker save`, or the
+            name of an image in the local docker or podman.
+        name: the name that manifests use. An archive and a local image have one already.
+        """
+        from orchestra.testing.images import load_image
+
+        await load_image(self._cluster, source, name)
+
+    async def wait_ready(self, namespace: str = "", *, timeout: float = _READY_SECONDS) -> None:
+        """Waits until all applications have their pods, Jobs are complete, and Services have endpoints.
+
+        Pods on a node that is powered off, frozen or cut off do not count, so during such a fault this waits
+        for their replacements. Raises: ClusterError, which says what is missing.
+        """
+        cluster = self._cluster
+        await wait_for_applications(cluster.client, namespace, cluster.faults.silent_machines(), timeout)
+
+    async def address(self, service: str, port: int | str | None = None, *, namespace: str = "default") -> str:
+        """Returns a HOST:PORT on localhost that leads to a Service's TCP port, by default its first.
+
+        It waits until the Service accepts a connection. The address stays the same through all faults.
+        """
+        return await self._cluster.address(namespace, service, port)
+
+    async def url(self, service: str, port: int | str | None = None, *, namespace: str = "default") -> str:
+        """Returns `address` as an HTTP URL, without a trailing slash."""
+        return f"http://{await self.address(service, port, namespace=namespace)}"
+
+    async def node_of(self, labels: str, *, namespace: str = "default") -> str:
+        """Returns the node of a ready pod with these labels, such as "app=web". Raises: ClusterError."""
+        pods = (await self._cluster.client.list(POD, namespace, labels=labels)).items
+        nodes = {pod.spec.nodeName for pod in pods if is_ready(pod)} - self._cluster.faults.silent_machines()
+        if not nodes:
+            raise ClusterError(f"no ready pod in the namespace {namespace} has the labels {labels}")
+        return min(nodes)
+
+    async def leader(self) -> str:
+        """Waits until the masters have a leader, and returns its name. Raises: ClusterError."""
+        return await self._cluster.leader()
+
+    async def heal(self, *, wait: bool = True) -> None:
+        """Undoes all faults, and waits until their machines are back. Raises: FaultError."""
+        await self._cluster.undo(self._cluster.faults.active[::-1], wait=wait)
+
+    async def add_master(self, name: str, *flags: str) -> Machine:
+        """Starts a master, such as "m4", that joins with an empty disk. It replaces one of that name."""
+        return await self._cluster.add_master(name, flags)
+
+    async def diagnose(self) -> str:
+        """Returns the report of a failed test: faults, traffic, problems with their causes, and logs."""
+        from orchestra.testing.report import describe_cluster, section
+
+        cluster = self._cluster
+        traffic = [f"service/{each.service}: {await each.traffic()}" for each in cluster.probes]
+        machines = cluster.daemons.machines.values()
+        return (
+            section("Timeline", cluster.timeline)
+            + section("Traffic", traffic)
+            + await describe_cluster(cluster.client, cluster.run, machines, had_faults=cluster.had_faults)
+            + f"Until the test ends: KUBECONFIG={cluster.environment['KUBECONFIG']}\n"
+        )
