@@ -8,6 +8,8 @@ from orchestra.base.log import get_logger
 from orchestra.images.building.archives import NamedImage, read_archive
 from orchestra.images.building.images import ImageTree
 from orchestra.images.cache.disk import CacheFolder
+from orchestra.images.oci import labels, media_types
+from orchestra.images.oci.documents import member, string_map
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.images.workspace import open_workspace
 
@@ -24,7 +26,8 @@ async def store_archive(folder: CacheFolder, archive: Path, name: Reference | No
     try:
         with open_workspace(log.info, folder.path) as workspace:
             images = _choose(await read_archive(archive, workspace), archive, name)
-            for image in images.values():
+            for image_name, image in images.items():
+                await _refuse_pushed_folder(image_name, image)
                 for blob in image.all_blobs():
                     await in_thread(folder.add_blob, blob.descriptor, await blob.get())
                 for each in image.all_images():
@@ -32,6 +35,18 @@ async def store_archive(folder: CacheFolder, archive: Path, name: Reference | No
     except OSError as error:
         raise OrchestraError(f"cannot copy {archive} to {folder.path}: {error.strerror}") from error
     return {each: image.descriptor.digest for each, image in images.items()}
+
+
+async def _refuse_pushed_folder(name: Reference, image: ImageTree) -> None:
+    """A node lends its own programs only to images from the masters, so such an image would not start."""
+    for each in image.all_images():
+        if each.blobs and each.blobs[0].descriptor.media_type in media_types.CONFIGS:
+            config = member(await each.config(), "config", dict)
+            if string_map(config, "Labels").get(labels.BASE) == labels.NODE:
+                raise OrchestraError(
+                    f"{name} has no base image, so it runs only from the masters' registry: push it under a "
+                    "name without a host, or build it with --base or a Dockerfile"
+                )
 
 
 def _choose(found: list[NamedImage], archive: Path, name: Reference | None) -> dict[Reference, ImageTree]:

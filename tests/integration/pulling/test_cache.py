@@ -15,6 +15,7 @@ from orchestra.images.cache.disk import CacheFolder
 from orchestra.images.cache.mirror import USERNAME, registries_file
 from orchestra.images.cache.store import ImageCache
 from orchestra.images.distribution.endpoints import Login
+from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.references import parse_reference
 from orchestra_agent.images.contract import ImageFailure
@@ -294,18 +295,24 @@ async def test_the_rest_passes_through_if_the_disk_fills_up(registry, new_cache,
     assert not list(folder.glob("partial/*"))
 
 
-async def test_a_loaded_image_replaces_that_of_the_registry_in_one_cache(registry, new_cache, tmp_path):
-    registry.push("web:1", [BASE])
+def write_layout(layout, config=None):
     local = FaultyRegistry()
-    manifest = local.push("web:1", [layer({"local": ""})])
-    layout = tmp_path / "layout"
+    manifest = local.push("web:1", [layer({"local": ""})], config)
     (layout / "blobs/sha256").mkdir(parents=True)
     (layout / "index.json").write_text(json.dumps({"schemaVersion": 2, "manifests": [manifest]}))
     for data in local.contents.values():
         (layout / "blobs" / digest_of(data).replace(":", "/")).write_bytes(data)
+    return layout
+
+
+async def test_a_loaded_image_replaces_that_of_the_registry_in_one_cache(registry, new_cache, tmp_path):
+    registry.push("web:1", [BASE])
+    layout = write_layout(tmp_path / "layout")
+    baseless = write_layout(tmp_path / "baseless", {"Labels": {labels.BASE: labels.NODE}})
     mirror = await new_cache()
     for archive, name, message in [
         (layout, "", "does not name its image"),
+        (baseless, "ghcr.io/team/web", "has no base image"),
         (layout, "Web", "invalid image reference"),
         (tmp_path / "absent", "web", "there is no file"),
     ]:
