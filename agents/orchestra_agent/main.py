@@ -9,6 +9,7 @@ import os
 from collections.abc import Sequence
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.rpc.http2.sockets import Dialling
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
@@ -37,6 +38,8 @@ async def run_agent(
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
     another agent uses the data directory.
     """
+    if settings.is_local:
+        Dialling.loopback_source = settings.address
     # With the umask 022, a container that runs as any user can read the files that the agent writes for it.
     os.umask(FILES_UMASK)
     # The agent proxies some Services in user space, with two file descriptors for each connection.

@@ -46,6 +46,8 @@ class AgentSettings:
     # Whether SIGTERM and SIGINT stop the pods too. Otherwise the pods keep running, and the next agent with
     # this data directory takes them over.
     stop_pods_on_exit: bool = False
+    # Whether it is an agent of `orchestra up`, which shares its machine with the cluster's other nodes.
+    is_local: bool = False
     # The longest grace period of a pod that stops because of `stop_pods_on_exit`.
     exit_grace_seconds: float = 3.0
     # The time for stopping all pods when the machine shuts down.

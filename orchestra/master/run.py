@@ -40,7 +40,7 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import connect_gate
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
+from orchestra.master.tree.server import OwnFaults, connect_faults, start_access_actors, start_api_actors, start_member_actors
 from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
@@ -61,10 +61,14 @@ _ADDRESSES_MAX = 8
 
 
 async def run_master(
-    live: LiveSettings[MasterSettings], stop: asyncio.Event, branches: Sequence[Supervisor] = ()
+    live: LiveSettings[MasterSettings],
+    stop: asyncio.Event,
+    branches: Sequence[Supervisor] = (),
+    faults: OwnFaults | None = None,
 ) -> None:
     """Runs a master until `stop` is set. `branches` are the caller's supervisors, to be listed in its tree.
 
+    Without `faults`, the master cannot be the target of a fault.
     Raises: OrchestraError, with a message for the operator.
     """
     _tune_process()
@@ -87,7 +91,7 @@ async def run_master(
                 LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, loop_monitor, branches)
+                await serve(backend, live, stop, loop_monitor, branches, faults)
         finally:
             await backend.close()
 
@@ -144,6 +148,7 @@ async def serve(
     stop: asyncio.Event,
     loop_monitor: LoopMonitor | None = None,
     branches: Sequence[Supervisor] = (),
+    faults: OwnFaults | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -155,6 +160,7 @@ async def serve(
         server = parts.server
         for branch in branches:
             parts.supervisor.adopt(branch)
+        connect_faults(parts, faults)
         start_access_actors(parts)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         start_api_actors(parts)

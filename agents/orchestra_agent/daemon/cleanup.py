@@ -11,6 +11,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.node.data_dir import FAULTS_FOLDER
 from orchestra_agent.node.kubelet_root import unmount_kubelet_root
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
@@ -29,6 +30,10 @@ async def stop_leftovers(data_dir: Path) -> int:
     It also takes the node's mirrored volumes down.
     Returns how many processes it killed. Raises: OrchestraError.
     """
+    if any((data_dir / FAULTS_FOLDER).glob("*")):
+        from orchestra_agent.faults.records import end_faults
+
+        await asyncio.to_thread(end_faults, data_dir)
     # Containers are frozen while their volume is copied. Thaw them if the agent died during a copy.
     thaw_abandoned(data_dir / LOCK_FILE)
     stopping = asyncio.create_task(_stop_containers(data_dir))

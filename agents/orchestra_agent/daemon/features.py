@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Final
 from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 
 if TYPE_CHECKING:
+    from orchestra_agent.faults.injector import FaultInjector
+    from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra.aio.actor import Factory
     from orchestra.base.clock import Clock
     from orchestra.pb import core
@@ -92,6 +94,25 @@ def kept_logs(context: WorkerContext, session: MasterSession) -> Factory[LogArch
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
 
     return partial(LogArchiver, context, lambda: session.stub)
+
+
+def faults(
+    settings: AgentSettings, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
+) -> Factory[FaultInjector]:
+    from orchestra_agent.faults.injector import FaultInjector, Node
+
+    def masters() -> list[str]:
+        registration = session.registration
+        return [registration.master, *(registration.masters or settings.masters)]
+
+    return lambda: FaultInjector(
+        settings.data_dir,
+        settings.name,
+        is_local=settings.is_local,
+        masters=masters,
+        tls=lambda: identity.tls,
+        node=Node(runtime, settings.kubelet_port),
+    )
 
 
 def loads(

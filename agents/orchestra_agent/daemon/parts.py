@@ -126,7 +126,7 @@ class AgentParts:
         self.images = ClusterImages(settings, self.session, identity, self.reporter.node_changed)
         self.kubelet_api: KubeletApi = KubeletApi(self)
         self.streams: StreamServer = StreamServer(
-            self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay
+            self.registry.get, self.images, lambda: self.context, self.kubelet_api.relay, self._execute_fault
         )
         self.store = NodeStateStore(settings.data_dir / "kept")
         self.fallback = Fallback(
@@ -225,6 +225,7 @@ class AgentParts:
             partial(features.kept_logs, self.context, self.session)
         )
         self.loads = OnDemand(partial(features.loads, runtime, self.registry, self.clock, self.session))
+        self.faults = OnDemand(partial(features.faults, settings, runtime, self.identity, self.session))
         csi = CsiDependencies(
             settings.name,
             self.plugins.root,
@@ -382,6 +383,9 @@ class AgentParts:
 
     async def _wait_for_long_lease(self, uid: str) -> None:
         await (await self.long_lease.get()).admit(uid)
+
+    async def _execute_fault(self, command: bytes) -> bytes:
+        return await (await self.faults.get()).execute(command)
 
     async def _keep_logs(self, pod: core.Pod, status: core.PodStatus) -> None:
         await (await self.kept_logs.get()).keep(pod, status)

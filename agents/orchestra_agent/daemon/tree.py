@@ -14,6 +14,7 @@ from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.takeover import take_over_features, take_over_pods
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.node.data_dir import FAULTS_FOLDER
 from orchestra_agent.runtime.contract import RecoveredState
 
 
@@ -23,6 +24,9 @@ async def start_tree(
     """Starts all actors under `parts.root`, and takes over what the previous agent has left."""
     start = parts.root.start
     start("crash-loops", parts.crash_loops)
+    if any((parts.settings.data_dir / FAULTS_FOLDER).glob("*")):
+        parts.faults.needed.set()
+    start("faults", parts.faults)
 
     # The pods' workers use these, also while they stop.
     start("images", parts.images.flush_in_background)

@@ -6,7 +6,12 @@ agent has real root privileges; `host_uid` does.
 
 import os
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
+
+# A process cannot leave its user namespace. So an agent that starts itself again with execve(2) passes on its
+# uid on the host in this environment variable.
+HOST_UID_VARIABLE: Final = "ORCHESTRA_HOST_UID"
 
 
 @dataclass
@@ -28,6 +33,21 @@ class AgentUserNamespace:
 
 
 agent_namespace: Final = AgentUserNamespace()
+
+
+def record_namespace(uid_on_host: int) -> None:
+    """Fills in `agent_namespace`, once this process is in the user namespace."""
+    id_maps = [Path("/proc/self", name).read_text().split() for name in ("uid_map", "gid_map")]
+    agent_namespace.user = uid_on_host
+    agent_namespace.maps = "\n".join(" ".join(fields) for fields in id_maps)
+    # Every third field is a range's size.
+    agent_namespace.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
+
+
+def resume_after_exec() -> None:
+    """Records the user namespace that this process has entered in an earlier run of the agent, if any."""
+    if uid := os.environ.pop(HOST_UID_VARIABLE, ""):
+        record_namespace(int(uid))
 
 
 def host_uid() -> int:

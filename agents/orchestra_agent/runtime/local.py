@@ -456,6 +456,10 @@ class LocalRuntime:
     async def set_lease(self, until_ns: int) -> None:
         await self._client.call("lease", until_ns=until_ns)
 
+    async def expect_absence(self, seconds: float) -> None:
+        """Lets the containers outlive this agent for `seconds` more than `linger_s`."""
+        await self._client.call("expect_absence", seconds=seconds)
+
     async def set_long_lease(self, state: LongLeaseState) -> bool:
         if self._knows_long_leases:
             await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))

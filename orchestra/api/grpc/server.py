@@ -18,7 +18,7 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.backup_ledger import BACKUP_LEDGER, BackupLedgerService
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
-from orchestra.api.grpc.faults import FAULTS, FaultsService
+from orchestra.api.grpc.faults import FAULT_HOLDERS, FAULTS, FaultsService
 from orchestra.api.grpc.images import IMAGES, ImagesService
 from orchestra.api.grpc.leader_watch import WaitForLeaderChange
 from orchestra.api.grpc.logs import LogsService
@@ -127,6 +127,7 @@ class ApiServer:
         add(SITES, self.sites)
         self.faults = FaultsService(objects, self._agents, self._forwarding)
         add(FAULTS, self.faults)
+        add(FAULT_HOLDERS, self.faults)
         add(
             agent.DESCRIPTOR.services_by_name["Agents"],
             self._agents,

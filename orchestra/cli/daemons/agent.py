@@ -69,7 +69,9 @@ def run_agent_command(session: Session) -> int:
     from asyncio import Event
 
     from orchestra.cli.daemons.reloading import DaemonConfiguration
+    from orchestra_agent.node import user_ids
 
+    user_ids.resume_after_exec()
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
     if options.token and not is_join_string(options.token):
@@ -84,7 +86,7 @@ def run_agent_command(session: Session) -> int:
     # But the agent also opens connections for other users, as for port-forward, and they must not inherit
     # that trust. This call marks the agent's process, so that a master requires credentials from it.
     tag_as_relay(is_relay=True)
-    if os.geteuid():
+    if user_ids.host_uid():
         from orchestra_agent.network.rootless.setup import enter_namespaces
 
         enter_namespaces(config.live.value)
@@ -177,6 +179,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         port_range=parse_port_range(options.port_range),
         proxy_ports=parse_proxy_ports(options.proxy_ports),
         stop_pods_on_exit=options.stop_pods,
+        is_local=options.with_parent and options.address.startswith("127."),
         exit_grace_seconds=options.stop_pods_grace_period,
         log_bytes_max=parse_log_size(options.container_log_max_size),
         log_files_max=options.container_log_max_files,

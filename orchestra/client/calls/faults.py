@@ -1,9 +1,12 @@
 """The client's calls that inject faults and probe Services, which `faults_v1.proto` documents."""
 
+import os
+import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, cast
 
 from orchestra.aio.rpc.services import stub
+from orchestra.base.errors import DeadlineExceeded, PreconditionFailed, Unavailable
 from orchestra.client.connection import Connection, Endpoint
 from orchestra.objects.faults.traffic import Traffic
 from orchestra.pb import faults_v1_pb2 as pb
@@ -13,6 +16,8 @@ if TYPE_CHECKING:
 
 # These calls wait for the affected machine, for which the usual timeout is too short.
 _CHANGE_SECONDS = 60.0
+# A master that is silent for this long may be the one that the fault has hit.
+_GET_SECONDS = 2.5
 
 
 def _faults(endpoint: Endpoint) -> "FaultsAsyncStub":
@@ -29,9 +34,34 @@ class FaultCalls:
     async def inject(self, request: pb.InjectRequest) -> pb.Fault:
         """Injects a fault, and returns once it has taken effect.
 
-        Raises: PreconditionFailed if it would break the masters' quorum or may lose writes, unless allowed.
+        Raises: PreconditionFailed if it would break the masters' quorum or may lose writes, unless allowed, and
+        if it has not taken effect.
         """
-        return await self._unary(lambda at: _faults(at).Inject, request, write=True, timeout=_CHANGE_SECONDS)
+        named = pb.InjectRequest(id=os.urandom(4).hex())
+        named.MergeFrom(request)
+        fault = await self._unary(lambda at: _faults(at).Inject, named, write=False, timeout=_CHANGE_SECONDS)
+        if fault.state == pb.Fault.STARTING and not request.dry_run:
+            fault = await self._outcome(fault)
+        if fault.state == pb.Fault.FAILED:
+            raise PreconditionFailed(fault.message)
+        return fault
+
+    async def _outcome(self, fault: pb.Fault) -> pb.Fault:
+        """Waits for a fault that hits the master to which this client is connected, or the leader."""
+        request = pb.GetRequest(id=fault.id)
+        deadline = time.monotonic() + _CHANGE_SECONDS
+        while fault.state == pb.Fault.STARTING:
+            if time.monotonic() > deadline:
+                raise DeadlineExceeded(f"no master tells whether the fault {fault.id} has taken effect")
+            try:
+                fault = await self._unary(
+                    lambda at: _faults(at).Get, request, write=False, timeout=_GET_SECONDS
+                )
+            except (Unavailable, DeadlineExceeded):
+                # If it had failed, the masters would have said so. Otherwise they are electing a leader.
+                if fault.breaks_quorum:
+                    fault.state = pb.Fault.ACTIVE
+        return fault
 
     async def undo(self, fault_id: str) -> pb.Fault:
         """Ends a fault before its deadline, and returns once it is undone."""

@@ -1,13 +1,16 @@
 """Validates and describes a FaultSpec."""
 
+import re
 from typing import Final
 
 from orchestra.base.errors import BadRequest
-from orchestra.pb.faults_v1_pb2 import FaultSpec
+from orchestra.pb.faults_v1_pb2 import FaultSpec, InjectRequest
 
 # The kinds that act on packets, and take `peers`.
 NETWORK_KINDS: Final = frozenset({FaultSpec.PARTITION, FaultSpec.DELAY, FaultSpec.LOSS})
 DELAY_MS_MAX: Final = 10_000
+DURATION_MS_MAX: Final = 3_600_000
+PEERS_MAX: Final = 64
 
 
 def validate(spec: FaultSpec) -> None:
@@ -18,6 +21,8 @@ def validate(spec: FaultSpec) -> None:
         raise BadRequest("a fault needs a target: a node, a master or the leader")
     if spec.peers and spec.kind not in NETWORK_KINDS:
         raise BadRequest("only a partition, a delay and packet loss have peers")
+    if len(spec.peers) > PEERS_MAX:
+        raise BadRequest(f"a fault has at most {PEERS_MAX} peers: name none to affect all")
     if list(spec.peers) == [spec.node or spec.master]:
         raise BadRequest(f"{spec.peers[0]} cannot be its own peer")
     if (spec.reject or spec.direction != FaultSpec.BOTH) and spec.kind != FaultSpec.PARTITION:
@@ -26,6 +31,20 @@ def validate(spec: FaultSpec) -> None:
         raise BadRequest(f"a delay must be from 1 ms to {DELAY_MS_MAX // 1000} s, not {spec.delay_ms} ms")
     if spec.kind == FaultSpec.LOSS and not 0 < spec.loss <= 1:
         raise BadRequest(f"packet loss must be above 0% and at most 100%, not {spec.loss * 100:g}%")
+
+
+def validate_request(request: InjectRequest) -> None:
+    """Raises: BadRequest."""
+    spec = request.spec
+    validate(spec)
+    if request.duration_ms <= 0:
+        raise BadRequest("a fault needs a duration, after which it ends by itself")
+    if request.duration_ms > DURATION_MS_MAX:
+        raise BadRequest(f"a fault lasts at most an hour, not {request.duration_ms / 1000:g} s")
+    if request.id and not re.fullmatch(r"[0-9a-f]{8}", request.id):
+        raise BadRequest("a fault's id must be 8 hexadecimal digits in lower case")
+    if request.spare_master and (not spec.node or spec.kind in (FaultSpec.KILL, FaultSpec.FREEZE)):
+        raise BadRequest("only a power cut or a network fault of a node can spare the master on its machine")
 
 
 def target_name(spec: FaultSpec) -> str:

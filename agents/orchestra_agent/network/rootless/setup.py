@@ -86,15 +86,18 @@ def enter_namespaces(settings: AgentSettings) -> None:
         # Without a pod network, no holder is needed. With --network=host, pods use the machine's network.
         user_namespace.enter_for(settings.data_dir)
         return
-    _holder.uid = os.geteuid()
+    _holder.uid = user_ids.host_uid()
     _holder.network_id = _network_id(settings)
     # This file remembers the network's id for the next run of this agent.
     id_file = settings.data_dir / NETWORK_FILE
     try:
         # If a spawner from an earlier run of this agent is still alive, join its user namespace.
-        if (namespace := user_namespace.open_spawner_namespace(settings.data_dir)) is not None:
-            user_namespace.enter(namespace)
-            os.close(namespace)
+        if not _is_in_user_namespace():
+            namespace = user_namespace.open_spawner_namespace(settings.data_dir)
+            if namespace is not None:
+                user_namespace.enter(namespace)
+                os.close(namespace)
+        if _is_in_user_namespace():
             # Running pods must stay in their network, even if the masters have other addresses now.
             with contextlib.suppress(FileNotFoundError):
                 saved_id = id_file.read_text(errors="replace")[:_NETWORK_ID_CHARS]

@@ -16,12 +16,11 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import rootless
 from orchestra_agent.images.layout import ImageStoreLayout
-from orchestra_agent.node.user_ids import agent_namespace
+from orchestra_agent.node.user_ids import agent_namespace, record_namespace
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
-_ID_MAP_FILES: Final = ("uid_map", "gid_map")
 # The message for success on the pipes between `create` and its child. Any other message is an error.
 _OK: Final = b"+"
 
@@ -161,11 +160,7 @@ def enter(namespace: int) -> None:
     # Inside the namespace this process has uid 0, so without HOME, "~" would expand to root's home directory.
     os.environ.setdefault("HOME", os.path.expanduser("~"))
     syscalls.setns(namespace, syscalls.CLONE_NEWUSER)
-    id_maps = [Path("/proc/self", name).read_text().split() for name in _ID_MAP_FILES]
-    agent_namespace.user = uid_on_machine
-    agent_namespace.maps = "\n".join(" ".join(fields) for fields in id_maps)
-    # `count` is the number of mapped uids or gids, whichever is lower. Every third field is a range's size.
-    agent_namespace.count = min(sum(map(int, fields[2::3])) for fields in id_maps)
+    record_namespace(uid_on_machine)
 
 
 def enter_for(data_dir: Path) -> None:

@@ -38,7 +38,7 @@ class StreamServer:
     """Runs a task for each stream.
 
     `find_worker` returns the worker for a pod's uid, or None. `send_page` answers a request for a page of the
-    kubelet's API.
+    kubelet's API. `execute_fault` answers an encoded command about a fault.
     """
 
     def __init__(
@@ -47,7 +47,9 @@ class StreamServer:
         images: Images,
         context: Callable[[], WorkerContext],
         send_page: Callable[[StreamCall, streams.KubeletRequest], Awaitable[None]],
+        execute_fault: Callable[[bytes], Awaitable[bytes]],
     ) -> None:
+        self._execute_fault = execute_fault
         self._send_page = send_page
         self._images = images
         self._context = context
@@ -155,6 +157,9 @@ class StreamServer:
             from orchestra_agent.server.streams import volume_copies
 
             await volume_copies.run_command(call, message.open_stream.copy, self._context())
+            return
+        if message.open_stream.HasField("fault"):
+            await call.send(data=await self._execute_fault(message.open_stream.fault))
             return
         request = message.open_stream.request
         if request.HasField("kubelet"):

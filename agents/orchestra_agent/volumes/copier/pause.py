@@ -71,7 +71,7 @@ def _too_short() -> PauseFailed:
     return PauseFailed(PAUSE_TOO_SHORT)
 
 
-def _is_stopped(pid: int) -> bool:
+def is_stopped(pid: int) -> bool:
     """Returns whether all threads of a process are stopped or dead. False if the process is gone."""
     try:
         threads = [(each / "stat").read_bytes() for each in Path(f"/proc/{pid}/task").iterdir()]
@@ -93,7 +93,7 @@ def _signal(pid: int, number: int) -> None:
         os.kill(pid, number)
 
 
-def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
+def stop_containers(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     """Stops all processes with one of these tags by SIGSTOP, and returns whether that succeeded in time.
 
     Closing `undo` resumes them, except those that were stopped before this call. A parent is stopped before
@@ -105,7 +105,7 @@ def _stop(tags: set[int], seconds: float, undo: contextlib.ExitStack) -> bool:
     while True:
         previous = listed
         listed = [pid for pid, tag in process_tags.tagged_processes() if tag in tags]
-        running = [pid for pid in listed if not _is_stopped(pid)]
+        running = [pid for pid in listed if not is_stopped(pid)]
         if not running:
             # The list must be stable, because a process may have forked after it was listed.
             if listed == previous:
@@ -155,7 +155,7 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     try:
         for timeout_s in _ATTEMPT_TIMEOUTS_S:
             with contextlib.ExitStack() as undo:
-                if _freeze(freezer_files, timeout_s, undo) and (not tags or _stop(tags, timeout_s, undo)):
+                if _freeze(freezer_files, timeout_s, undo) and (not tags or stop_containers(tags, timeout_s, undo)):
                     os.write(1, b"paused\n")
                     if not select.select([0], [], [], float(seconds))[0]:
                         return 1

@@ -28,6 +28,18 @@ _UNANSWERED_MAX: Final = 2
 _UPLOAD_BYTES_MIN: Final = 4096
 # The fields tcpi_last_data_recv and tcpi_last_ack_recv of linux/tcp.h's tcp_info, in milliseconds.
 _LAST_RECEIVED: Final = struct.Struct("=52xII")
+# IP_BIND_ADDRESS_NO_PORT of linux/in.h: bind(2) leaves the choice of the port to connect(2).
+_BIND_ADDRESS_NO_PORT: Final = 24
+
+
+class Dialling:
+    """The settings for all connections that this process opens with `dial`. Both are for Linux only."""
+
+    # The source address of connections to IPv4 loopback addresses, or "" for the kernel's choice. It lets
+    # packet rules tell apart the nodes and masters that share a machine.
+    loopback_source = ""
+    # The sockets' SO_MARK, or 0. It needs CAP_NET_ADMIN.
+    mark = 0
 
 
 def connections_max() -> int:
@@ -172,6 +184,11 @@ async def _connected(family: int, address: Any) -> socket.socket:
     dialled = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         dialled.setblocking(False)
+        if Dialling.mark:
+            dialled.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, Dialling.mark)
+        if Dialling.loopback_source and address[0].startswith("127."):
+            dialled.setsockopt(socket.IPPROTO_IP, _BIND_ADDRESS_NO_PORT, 1)
+            dialled.bind((Dialling.loopback_source, 0))
         await asyncio.get_running_loop().sock_connect(dialled, address)
     except BaseException:
         dialled.close()

@@ -192,8 +192,17 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Inject": _admin_rule("create", "faults"),
         "Undo": _admin_rule("delete", "faults", "id"),
         "List": requires_orchestra_right("list", "faults"),
+        "Get": _named_rule(Attributes("get", ORCHESTRA_API_GROUP, "faults"), "id"),
         "StartProbe": _admin_rule("create", "probes", "node"),
         "ReadProbe": _admin_rule("get", "probes"),
+    },
+    "faults.v1.FaultHolders": {
+        "Execute": lambda request: (
+            Attributes("update" if request.order.id else "get", ORCHESTRA_API_GROUP, "faults", "", request.order.id),
+            EVERYTHING,
+        ),
+        # The handler checks the fault's secret.
+        "Report": no_credentials,
     },
     "agent.v1.Agents": {
         # Session's handler checks the name of the node that registers. The Push calls must present a random

@@ -271,6 +271,12 @@ class LeaseRequest(TypedDict):
     until_ns: int
 
 
+class AbsenceRequest(TypedDict):
+    """`expect_absence` makes a spawner that waits only briefly for a new agent wait this much longer."""
+
+    seconds: float
+
+
 class DnsRequest(TypedDict):
     """`dns` asks for the UDP socket and the TCP socket of the node's DNS server, which runs in the agent.
 

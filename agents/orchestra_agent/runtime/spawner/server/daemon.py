@@ -64,6 +64,8 @@ class Spawner(state.Serializable):
         self._listener = listener
         # How long the spawner keeps its containers without an agent, before it exits. Negative: indefinitely.
         self._linger_s = linger_s
+        # No agent is expected before this time, by the monotonic clock. `_linger_s` counts from then.
+        self._agent_away_until = 0.0
         self._forker = forker
         self._poller = Poller()
         self._agent = AgentLink(self._poller, self._handle_request, self._on_agent_disconnect)
@@ -201,7 +203,9 @@ class Spawner(state.Serializable):
         if self._linger_s < 0 and is_empty:
             has_sockets = self._node_port_sockets and not self._got_sigterm
             return node_port_sockets.HOLD_S if has_sockets else _LINGER_EMPTY_S
-        return self._linger_s
+        if self._linger_s < 0:
+            return self._linger_s
+        return self._linger_s + max(0.0, self._agent_away_until - self._agent.disconnected_at)
 
     def _on_agent_disconnect(self) -> None:
         # Ends the interactive commands, because their stdin and stdout were connected to the agent.
@@ -368,6 +372,10 @@ class Spawner(state.Serializable):
 
     def _do_lease(self, request: requests.LeaseRequest) -> replies.Reply:
         self._lease_ns = request["until_ns"]
+        return {"ok": True}
+
+    def _do_expect_absence(self, request: requests.AbsenceRequest) -> replies.Reply:
+        self._agent_away_until = time.monotonic() + request["seconds"]
         return {"ok": True}
 
     def _do_long_lease(self, request: requests.LongLeaseRequest) -> replies.Reply:

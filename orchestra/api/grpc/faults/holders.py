@@ -1,0 +1,117 @@
+"""Follows the faults' holders and passes on requests to undo. Every master does that, even without quorum."""
+
+import asyncio
+import contextlib
+import hashlib
+import hmac
+from typing import Final
+
+from orchestra.aio.waiting import first_of
+from orchestra.base.errors import DeadlineExceeded, Forbidden, Unavailable
+from orchestra.control.faults import records
+from orchestra.control.faults.stored import FaultStore
+from orchestra.objects.faults.specs import describe
+from orchestra.objects.times import format_seconds
+from orchestra.pb import faults_v1_holders_pb2 as pb
+from orchestra.pb.faults_v1_pb2 import Fault
+from orchestra.security.access.calls import CALLER
+from orchestra.store.kv.contract import StoreUnavailable
+
+# How long one attempt waits for the store, which the fault may have left without a majority.
+_STORE_SECONDS: Final = 1.5
+_POLL_SECONDS: Final = 5.0
+_GET_SECONDS: Final = 1.0
+_UNDO_SECONDS: Final = 30.0
+
+
+def hash_of(secret: bytes) -> bytes:
+    return hashlib.sha256(secret).digest()
+
+
+def audit(fault_id: str, description: str) -> None:
+    caller = CALLER.get()
+    caller.set_audited_name(fault_id)
+    caller.add_audit_annotation("orchestra.dev/fault", description)
+
+
+class Holders:
+    def __init__(self, store: FaultStore) -> None:
+        self._store = store
+        # For each fault whose holder has called this master: whether this master was asked to undo it.
+        self._wants_undo: dict[str, asyncio.Event] = {}
+
+    async def report(self, report: pb.HolderReport) -> pb.HolderReply:
+        """Its caller is not authenticated, so only the right secret gets further than a local read."""
+        store = self._store
+        if report.cluster != store.cluster_id():
+            return pb.HolderReply(is_stored=True, undo=True)
+        known = await store.read(is_local=True)
+        record = records.find(known, report.id)
+        if record is None or not hmac.compare_digest(record.secret_hash, hash_of(report.secret)):
+            raise Forbidden("this master knows no fault with this id and secret")
+        self._wants_undo = {key: event for key, event in self._wants_undo.items() if records.find(known, key)}
+        wants_undo = self._wants_undo.setdefault(report.id, asyncio.Event())
+
+        def must_end(current: pb.Records) -> bool:
+            found = records.find(current, report.id)
+            return found is None or found.wants_undo or records.is_over(records.view(found, store.now_ms()))
+
+        def advance(current: pb.Records) -> None:
+            records.apply_report(records.get(current, report.id), report, store.now_ms())
+
+        if report.is_repeated:
+            await first_of(store.wait(must_end, _POLL_SECONDS), wants_undo.wait())
+            known = await store.read(is_local=True)
+        elif not (wants_undo.is_set() and report.stage == pb.STAGE_ACTIVE):
+            with contextlib.suppress(TimeoutError, StoreUnavailable):
+                known = await asyncio.wait_for(store.update(advance), _STORE_SECONDS)
+        record = records.get(known, report.id)
+        # The deadline in the record is no reason to undo, because this master's clock may have been set.
+        has_expired = record.stage == pb.STAGE_ORDERED and must_end(known)
+        has_ended = record.stage >= pb.STAGE_ENDED
+        return pb.HolderReply(
+            is_stored=record.stage >= report.stage or has_ended or has_expired,
+            undo=wants_undo.is_set() or record.wants_undo or has_ended or has_expired,
+        )
+
+    async def get(self, fault_id: str) -> Fault:
+        store = self._store
+
+        def view(current: pb.Records) -> Fault:
+            return records.view(records.get(current, fault_id), store.now_ms())
+
+        if view(await store.read()).state == Fault.STARTING:
+            await store.wait(lambda current: view(current).state != Fault.STARTING, _GET_SECONDS)
+        # A master that the fault has cut off must not answer from its own copy.
+        return view(await store.read())
+
+    async def undo(self, fault_id: str) -> Fault:
+        store = self._store
+        deadline = asyncio.get_running_loop().time() + _UNDO_SECONDS
+
+        def view(current: pb.Records) -> Fault:
+            return records.view(records.get(current, fault_id), store.now_ms())
+
+        def request_undo(current: pb.Records) -> None:
+            if not records.is_over(view(current)):
+                records.get(current, fault_id).wants_undo = True
+
+        if (record := records.find(await store.read(is_local=True), fault_id)) is not None:
+            audit(fault_id, describe(record.fault.spec))
+        while True:
+            if fault_id in self._wants_undo:
+                self._wants_undo[fault_id].set()
+            try:
+                await asyncio.wait_for(store.update(request_undo), _STORE_SECONDS)
+            except (TimeoutError, StoreUnavailable):
+                if fault_id not in self._wants_undo:
+                    message = "this master reaches neither a majority of the masters nor the fault's machine"
+                    raise Unavailable(message, retry_after_ms=100, not_done=True) from None
+            fault = view(await store.wait(lambda current: records.is_over(view(current)), _GET_SECONDS))
+            if records.is_over(fault):
+                return fault
+            if asyncio.get_running_loop().time() > deadline:
+                raise DeadlineExceeded(
+                    f"the end of the {describe(fault.spec)} is not confirmed after {_UNDO_SECONDS:g} s. Its "
+                    f"machine may be down. It ends by itself at {format_seconds(fault.deadline_ms // 1000)}"
+                )
