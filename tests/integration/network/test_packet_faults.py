@@ -184,10 +184,14 @@ def test_loss_drops_its_share_once(rig: Rig) -> None:
             far.bind(socket.SOCK_DGRAM) as receiver,
         ):
             received = 0
-            for sent in range(1, 2001):
-                sender.sendto(b"x", receiver.getsockname())
-                if received + fault.packets() < sent:
-                    received += len(receiver.recv(1))
+            for sent in range(50, 2001, 50):
+                for _ in range(50):
+                    sender.sendto(b"x", receiver.getsockname())
+                deadline = time.monotonic() + PATIENCE_SECONDS
+                while received + fault.packets() < sent:
+                    assert time.monotonic() < deadline
+                    while is_readable(receiver, 0):
+                        received += len(receiver.recv(1))
             assert not is_readable(receiver)
             # Seven standard deviations to either side of 600.
             assert 450 < fault.packets() < 750

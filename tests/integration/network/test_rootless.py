@@ -21,8 +21,9 @@ from typing import Any
 import pytest
 
 from orchestra.hosts.local.cluster import free_port
-from tests import images
-from tests.integration.clusters import PATIENT
+from orchestra.pb.faults_v1_pb2 import ProbeTarget
+from tests import images, waiting
+from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.examples import EXAMPLES
 from tests.integration.netns_cluster import ORCHESTRA, run_in_process
 from tests.integration.network import as_nobody
@@ -318,6 +319,19 @@ def test_files_are_copied_into_a_container_that_has_one_id(tmp_path: Path, hub: 
             [*command, f"--server={laptop.server}", *unpack], cwd=tmp_path, input=archive.stdout, check=True
         )
         assert laptop.sh("own", "cat /tmp/source") == "copied"
+
+
+async def test_a_node_probes_services_in_both_networks(laptop: Laptop) -> None:
+    targets = [
+        ProbeTarget(namespace="default", service=name, port=port, path=path)
+        for name, port, path in (("web", 80, "/"), ("own", 8000, "/"), ("db", 6379, ""))
+    ]
+    async with patient_client(laptop.server) as client:
+        probe = await client.faults.start_probe("n2", targets, 3600)
+        await waiting.until(
+            lambda: client.faults.read_probe(probe), lambda now: all(it.requests > it.failed for it in now)
+        )
+        await client.faults.read_probe(probe, stop=True)
 
 
 def test_a_pod_wakes_a_sleeping_workload(laptop: Laptop) -> None:

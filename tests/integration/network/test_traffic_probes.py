@@ -1,4 +1,4 @@
-"""Traffic probes that real agents run: with a pod network, without one, and on machines of their own."""
+"""Traffic probes that real agents run: with a pod network, and without one."""
 
 import asyncio
 import os
@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
+from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed, Unavailable
 from orchestra.client import Client
 from orchestra.objects.faults.traffic import Traffic
 from orchestra.objects.kinds import POD
@@ -100,6 +100,28 @@ async def refuses_bad_requests(client: Client) -> None:
     await asyncio.gather(*(client.faults.read_probe(each, stop=True) for each in running))
 
 
+async def refuses_what_a_policy_would_drop(place: Place) -> None:
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "remote"}}
+    await place.create(node | {"spec": {"podCIDRs": ["10.99.0.0/24"], "podCIDR": "10.99.0.0/24"}})
+
+    async def admit(name: str, cidr: str) -> None:
+        rule = {"from": [{"ipBlock": {"cidr": cidr}}], "ports": [{"port": 8080}]}
+        policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}}
+        await place.create(policy | {"spec": {"podSelector": {}, "ingress": [rule]}})
+
+    await admit("closed", "192.0.2.0/24")
+    with pytest.raises(
+        PreconditionFailed, match=r"closed would drop .* 8080 from an ipBlock with 10.99.0.1$"
+    ):
+        await place.client.faults.start_probe("remote", [target("web")], 1)
+    # On one machine, policies do not apply to a node's own connections.
+    await until_more_succeed(place.client, await place.client.faults.start_probe("n2", [target("web")], 3600))
+    await admit("probes", "10.99.0.1/32")
+    async with Client(place.cluster.server, retry_seconds=0) as impatient:
+        with pytest.raises(Unavailable, match='the agent of node "remote" does not answer'):
+            await impatient.faults.start_probe("remote", [target("web")], 1)
+
+
 @needs_pod_network
 async def test_nodes_with_a_pod_network() -> None:
     async with cluster_of(2) as (cluster, client):
@@ -120,6 +142,7 @@ async def test_nodes_with_a_pod_network() -> None:
 
         cluster.kill(cluster.masters["m1"])
         await until_more_succeed(client, probe)
+        await refuses_what_a_policy_would_drop(place)
 
 
 async def test_nodes_without_a_pod_network() -> None:

@@ -1,8 +1,8 @@
 """Generates the nftables table of one partition, delay or packet loss.
 
-Each fault has a table of its own, so overlapping faults are independent. A packet is judged once, in the hook
-input, forward or output. There it has the addresses of its real ends: a Service's DNAT is done, and SNAT is
-not. A tunnel's packets are left alone, because the packets inside them have been judged.
+Each fault has a table of its own, so overlapping faults are independent. A packet is evaluated once, in the
+hook input, forward or output. There it has the addresses of its real ends: a Service's DNAT is done, and SNAT
+is not. A tunnel's packets are left alone, because the packets inside them have been evaluated.
 
 Every rule depends on the set `active`, whose elements expire at the deadline.
 
@@ -165,8 +165,8 @@ def _effect_chains(spec: FaultSpec) -> list[str]:
 
 
 def _hook_chains(hook: str, spec: FaultSpec, scope: Scope) -> list[str]:
-    """Returns a hook's base chain, which decides where a packet is judged, and the chain that judges it."""
-    judge = f"judge_{hook}"
+    """Returns a hook's base chain, which skips some packets, and the chain that evaluates the rest."""
+    evaluating_chain = f"evaluate_{hook}"
     # A chain of the type `route` routes a diverted packet again. It runs after firewalls, which would
     # otherwise see the new address.
     header = "type route hook output priority 150;"
@@ -180,13 +180,13 @@ def _hook_chains(hook: str, spec: FaultSpec, scope: Scope) -> list[str]:
     if hook == "output":
         rules.append(f"meta priority {_DIVERTED} accept")
         if _is_shared(scope):
-            rules.append(f'oifname "lo" ct status dnat goto {judge}')
+            rules.append(f'oifname "lo" ct status dnat goto {evaluating_chain}')
         rules.append('oifname "lo" accept')
     elif hook == "input":
         rules.append('iifname "lo" ct status dnat accept' if _is_shared(scope) else 'iifname "lo" accept')
     return [
-        *_chain(judge, (*_exemptions(hook, spec, scope), *_matches(hook, spec, scope))),
-        *_chain(f"on_{hook}", (*rules, f"goto {judge}")),
+        *_chain(evaluating_chain, (*_exemptions(hook, spec, scope), *_matches(hook, spec, scope))),
+        *_chain(f"on_{hook}", (*rules, f"goto {evaluating_chain}")),
     ]
 
 
@@ -250,7 +250,7 @@ def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
         if not scope.everyone:
             continue
         yield f"{leaves_machine} {ip} {near}addr @pods{version}"
-        # On the loopback device, either hook may judge a packet.
+        # On the loopback device, either hook may evaluate a packet.
         if hook == near_socket_hook or (hook == far_socket_hook and scope.own):
             for protocol, port in scope.own_ports:
                 yield f"{leaves_machine} meta nfproto ipv{version} {is_own} {protocol} {near}port {port}"

@@ -21,7 +21,7 @@ _IP_BIND_ADDRESS_NO_PORT: Final = 24
 
 
 class ServiceDialer:
-    """Looks a Service up anew for each connection."""
+    """Looks a Service up again for each connection."""
 
     def __init__(self, node: str, network: NodeNetwork, fallback: Fallback, proxy: NodePortProxy) -> None:
         self._node = node
@@ -30,7 +30,7 @@ class ServiceDialer:
         self._proxy = proxy
 
     async def connect(self, target: ProbeTarget) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Raises: OSError."""
+        """Opens a TCP connection to a target. Raises: OSError."""
         service = self._network.catalog.service((target.namespace, target.service))
         port = None if service is None else tcp_ports(service).get(target.port)
         if service is None or port is None:
