@@ -56,7 +56,9 @@ def write_secret(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-async def run_command(arguments: Sequence[str], variables: Mapping[str, str], stdin: bytes, seconds: float) -> str:
+async def run_command(
+    arguments: Sequence[str], variables: Mapping[str, str], stdin: bytes, seconds: float
+) -> str:
     """Runs `orchestra`, and returns its standard output. Raises: CommandError, ClusterError."""
     command = shlex.join(["orchestra", *arguments])
     process = await asyncio.create_subprocess_exec(

@@ -147,7 +147,9 @@ class BaseCluster:
     def host_address(self) -> str:
         """The address at which pods reach the TCP servers on this machine's localhost. Raises: NeedsRoot."""
         if not self.is_isolated:
-            raise NeedsRoot(f"pods reach the test only in an isolated cluster, but {self._running.why_shared}")
+            raise NeedsRoot(
+                f"pods reach the test only in an isolated cluster, but {self._running.why_shared}"
+            )
         return GATEWAY
 
     def network(self) -> AbstractContextManager[None]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, Final
 
+from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import BadRequest
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.faults.specs import NETWORK_KINDS, describe, validate
@@ -133,10 +134,10 @@ class Faults:
                 await fault.machine.freeze()
             case FaultSpec.POWER_OFF:
                 for other in self.of(fault.machine.name):
-                    self._remove_rules(other)
+                    await in_thread(self._remove_rules, other)
                 await fault.machine.power_off()
             case _:
-                await self._check_effect(fault, self._add_rules(fault))
+                await self._check_effect(fault, await in_thread(self._add_rules, fault))
 
     def _add_rules(self, fault: ActiveFault) -> "PacketFault":
         from orchestra_agent.network.faults.injection import PacketFault
@@ -169,7 +170,9 @@ class Faults:
             sender = fault.machine.open_socket(socket.SOCK_DGRAM)
             receiver = peers[0].address if peers else GATEWAY
         else:
-            senders: list[Machine | Switch] = [each for each in peers if each.is_on] if peers else [self._switch]
+            senders: list[Machine | Switch] = (
+                [each for each in peers if each.is_on] if peers else [self._switch]
+            )
             if not senders:
                 raise FaultError(f"the {describe(spec)} would have no effect: its peers are powered off")
             sender = senders[0].open_socket(socket.SOCK_DGRAM)
@@ -198,18 +201,22 @@ class Faults:
         machine = fault.machine
         self.active.remove(fault)
         self._last_fault[machine.name] = time.monotonic()
-        self._remove_rules(fault)
+        await in_thread(self._remove_rules, fault)
         if self.of(machine.name, FaultSpec.POWER_OFF):
             return
         if fault.spec.kind == FaultSpec.POWER_OFF and not machine.is_on:
             await machine.power_on()
             for other in self.of(machine.name, *NETWORK_KINDS):
-                self._add_rules(other)
+                await in_thread(self._add_rules, other)
         if self.of(machine.name, FaultSpec.FREEZE):
             return
         if fault.spec.kind == FaultSpec.FREEZE:
-            machine.thaw()
-        if fault.spec.kind not in NETWORK_KINDS and not machine.pid and not self.of(machine.name, FaultSpec.KILL):
+            await machine.thaw()
+        if (
+            fault.spec.kind not in NETWORK_KINDS
+            and not machine.pid
+            and not self.of(machine.name, FaultSpec.KILL)
+        ):
             await self._daemons.restart(machine.daemon)
 
     def forget(self, name: str) -> None:

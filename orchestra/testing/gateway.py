@@ -76,15 +76,21 @@ class Gateway:
                 await self._cache.close()
             resource.setrlimit(process_tags.RLIMIT_LOCKS, limits)
 
-    async def _serve_cache(self, connection: socket.socket) -> None:
-        from orchestra.images.cache.server import serve_connection
+    def image_cache(self) -> "ImageCache":
         from orchestra.images.cache.store import ImageCache
 
         self._cache = self._cache or ImageCache()
-        await serve_connection(self._cache, connection, self._cache_secret)
+        return self._cache
+
+    async def _serve_cache(self, connection: socket.socket) -> None:
+        from orchestra.images.cache.server import serve_connection
+
+        await serve_connection(self.image_cache(), connection, self._cache_secret)
 
     async def _relay(self, connection: socket.socket) -> None:
-        port, packed = struct.unpack_from("!2xH4s", connection.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16))
+        port, packed = struct.unpack_from(
+            "!2xH4s", connection.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16)
+        )
         host = socket.inet_ntoa(packed)
         if host == connection.getsockname()[0]:
             host = _resolvers()[0] if port == _DNS_PORT else "127.0.0.1"
@@ -113,7 +119,10 @@ class Gateway:
         answer = query[:2] + bytes((query[2] | 0x80, 0x82)) + query[4:]
         for resolver in _resolvers() if self._internet else []:
             # TimeoutError is an OSError too.
-            with contextlib.suppress(OSError), socket.socket(_family_of(resolver), socket.SOCK_DGRAM) as upstream:
+            with (
+                contextlib.suppress(OSError),
+                socket.socket(_family_of(resolver), socket.SOCK_DGRAM) as upstream,
+            ):
                 upstream.setblocking(False)
                 async with asyncio.timeout(_DNS_SECONDS):
                     await loop.sock_connect(upstream, (resolver, _DNS_PORT))

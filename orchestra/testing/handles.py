@@ -132,7 +132,12 @@ class FaultMethods(Generic[F]):
         return self._on(machine, FaultSpec(kind=FaultSpec.FREEZE))
 
     def partition(
-        self, machine: str, peers: str | Sequence[str] = (), *, direction: Direction = "both", reject: bool = False
+        self,
+        machine: str,
+        peers: str | Sequence[str] = (),
+        *,
+        direction: Direction = "both",
+        reject: bool = False,
     ) -> F:
         """Drops the packets between a machine and its peers, also those of pods and of open connections.
 

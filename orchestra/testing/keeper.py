@@ -1,7 +1,8 @@
 """The process that removes a test cluster, also if the test was killed. Until then it serves the gateway.
 
-It starts before everything else, in a session of its own, and stays in the host's network. It cleans up when
-its standard input has a byte or ends, or when the test's process ends.
+It starts before everything else, in a session of its own, and stays in the host's network. Each line of its
+standard input is JSON: first the settings, then requests to load images, which it answers on standard output.
+It cleans up at an empty line, at the end of its input, or when the test's process ends.
 """
 
 import asyncio
@@ -16,6 +17,9 @@ import time
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import first_of, run_to_completion
+from orchestra.base.errors import OrchestraError
+from orchestra.testing.errors import ClusterError
 from orchestra.testing.gateway import Gateway
 
 FOLDER_PREFIX: Final = "orchestra-test-"
@@ -46,6 +50,7 @@ class Keeper:
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
+        self._asking = asyncio.Lock()
 
     @classmethod
     async def start(cls, settings: Settings) -> "Keeper":
@@ -60,9 +65,26 @@ class Keeper:
         process.stdin.write(f"{json.dumps(settings)}\n".encode())
         return cls(process)
 
+    async def load_images(self, archive: Path, name: str) -> list[str]:
+        """See `ImageCache.load`. Raises: ClusterError."""
+        # A cancelled caller must not leave its answer to the next one.
+        answer = await run_to_completion(self._ask([str(archive), name]))
+        if isinstance(answer, str):
+            raise ClusterError(answer)
+        return answer
+
+    async def _ask(self, request: list[str]) -> list[str] | str:
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        async with self._asking:
+            self._process.stdin.write(f"{json.dumps(request)}\n".encode())
+            line = await self._process.stdout.readline()
+        answer: list[str] | str = json.loads(line) if line else "the cluster's keeper has ended"
+        return answer
+
     async def clean_up(self) -> str:
         """Has the cluster removed. Returns what has failed, or ""."""
-        output, _ = await self._process.communicate(b".")
+        output, _ = await self._process.communicate(b"\n")
         if not self._process.returncode:
             return ""
         return output.decode(errors="replace").strip() or f"its keeper ended with {self._process.returncode}"
@@ -127,15 +149,26 @@ def _lock(folder: Path) -> None:
     os.rename(folder / f"{_LOCK_FILE}.new", folder / _LOCK_FILE)
 
 
-async def _keep(settings: Settings) -> None:
-    folder = Path(settings.folder)
+async def _answer_requests(requests: asyncio.StreamReader, gateway: Gateway) -> None:
+    while line := (await requests.readline()).strip():
+        archive, name = json.loads(line)
+        try:
+            print(json.dumps(await gateway.image_cache().load(Path(archive), name)), flush=True)
+        except OrchestraError as error:
+            print(json.dumps(str(error)), flush=True)
+
+
+async def _keep() -> None:
     loop = asyncio.get_running_loop()
+    requests = asyncio.StreamReader()
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(requests), sys.stdin)
+    settings = Settings(*json.loads(await requests.readline()))
+    folder = Path(settings.folder)
     end = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(number, end.set)
     # A process that the test has forked keeps standard input open.
-    for descriptor in (0, settings.test_process):
-        loop.add_reader(descriptor, end.set)
+    loop.add_reader(settings.test_process, end.set)
     try:
         if not settings.keeps_folder:
             _lock(folder)
@@ -143,23 +176,17 @@ async def _keep(settings: Settings) -> None:
         descriptors = (settings.cache, settings.outbound, settings.dns)
         cache, outbound, dns = (socket.socket(fileno=fd) if fd >= 0 else None for fd in descriptors)
         async with gateway.serving(cache, outbound, dns):
-            await end.wait()
+            await first_of(end.wait(), _answer_requests(requests, gateway))
     finally:
-        for descriptor in (0, settings.test_process):
-            loop.remove_reader(descriptor)
+        loop.remove_reader(settings.test_process)
         await remove_cluster(folder, keeps_folder=settings.keeps_folder)
     if not settings.keeps_folder:
         await _remove_abandoned(folder.parent)
 
 
 def main() -> int:
-    from orchestra.base.errors import OrchestraError
-
-    # Unbuffered, because the byte that asks for the clean-up may follow at once.
-    with open(0, "rb", buffering=0, closefd=False) as stdin:
-        settings = Settings(*json.loads(stdin.readline()))
     try:
-        asyncio.run(_keep(settings))
+        asyncio.run(_keep())
     except (OrchestraError, OSError) as error:
         print(error)
         return 1

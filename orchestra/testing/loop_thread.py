@@ -6,6 +6,8 @@ from collections.abc import Coroutine
 from concurrent.futures import Future
 from typing import TypeVar
 
+from orchestra.base.errors import OrchestraError
+
 T = TypeVar("T")
 
 
@@ -30,13 +32,19 @@ class LoopThread:
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result()
+        except OrchestraError as error:
+            # Its message says all, and pytest would print the source of a dozen frames above it.
+            raise error.with_traceback(None) from None
         finally:
             future.cancel()
 
     async def wait_for(self, work: Coroutine[object, object, T]) -> T:
         """Like `block_on`, for a coroutine on another loop."""
         __tracebackhide__ = True
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
+        try:
+            return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._loop))
+        except OrchestraError as error:
+            raise error.with_traceback(None) from None
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self._stop.set)

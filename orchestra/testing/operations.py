@@ -74,7 +74,9 @@ class Operations:
         cluster = self._cluster
         await wait_for_applications(cluster.client, namespace, cluster.faults.silent_machines(), timeout)
 
-    async def address(self, service: str, port: int | str | None = None, *, namespace: str = "default") -> str:
+    async def address(
+        self, service: str, port: int | str | None = None, *, namespace: str = "default"
+    ) -> str:
         """Returns a HOST:PORT on localhost that leads to a Service's TCP port, by default its first.
 
         It waits until the Service accepts a connection. The address stays the same through all faults.

@@ -12,7 +12,8 @@ if TYPE_CHECKING:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "orchestra(nodes=3, masters=1, ...): the arguments of the fixture's orchestra.testing.Cluster"
+        "markers",
+        "orchestra(nodes=3, masters=1, ...): the arguments of the fixture's orchestra.testing.Cluster",
     )
 
 

@@ -15,7 +15,7 @@ from orchestra.testing.machines.machine import Machine
 
 _PART_SECONDS: Final = 20.0
 _PODS_MAX: Final = 8
-_LOG_LINES: Final = 10
+_LOG_LINES: Final = 8
 _LOG_BYTES: Final = 4096
 _EVENTS_MAX: Final = 15
 _CAUSES_MAX: Final = 3
@@ -47,7 +47,9 @@ async def describe_cluster(client: Client, run: Run, machines: Iterable[Machine]
         part("Warning events", _events(client)),
         part("Logs of pods", _pod_logs(client)),
     ]
-    daemon_logs = (f"{each.name}: {line}" for each in machines for line in each.daemon.log_tail().splitlines())
+    daemon_logs = (
+        f"{each.name}: {line}" for each in machines for line in each.daemon.log_tail().splitlines()
+    )
     return "".join(await asyncio.gather(*parts)) + section("Logs of masters and agents", daemon_logs)
 
 
@@ -80,12 +82,16 @@ async def _pods(run: Run) -> list[str]:
 async def _events(client: Client) -> list[str]:
     events = (await client.list(EVENT, fields="type=Warning")).items
     newest = sorted(events, key=lambda each: int(each.metadata.resourceVersion))[-_EVENTS_MAX:]
-    return [f"{each.involvedObject.kind.lower()}/{each.involvedObject.name}: {each.message}" for each in newest]
+    return [
+        f"{each.involvedObject.kind.lower()}/{each.involvedObject.name}: {each.message}" for each in newest
+    ]
 
 
 async def _pod_logs(client: Client) -> list[str]:
     pods = sorted((await client.list(POD)).items, key=is_ready)[:_PODS_MAX]
-    logs = await asyncio.gather(*(_log(client, pod, each) for pod in pods for each in _started_containers(pod)))
+    logs = await asyncio.gather(
+        *(_log(client, pod, each) for pod in pods for each in _started_containers(pod))
+    )
     return [line for lines in logs for line in lines]
 
 
@@ -97,7 +103,11 @@ def _started_containers(pod: core.Pod) -> list[core.ContainerStatus]:
 async def _log(client: Client, pod: core.Pod, container: core.ContainerStatus) -> list[str]:
     name = f"{pod.metadata.name}/{container.name}"
     stream = client.logs(
-        pod.metadata.namespace, pod.metadata.name, container.name, tail_lines=_LOG_LINES, limit_bytes=_LOG_BYTES
+        pod.metadata.namespace,
+        pod.metadata.name,
+        container.name,
+        tail_lines=_LOG_LINES,
+        limit_bytes=_LOG_BYTES,
     )
     try:
         # A frozen node would not answer at all.

@@ -26,9 +26,10 @@ from orchestra.objects.pods.network import NO_RANGE, POD_NETWORK
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra.testing import access, keeper, services
+from orchestra.testing import access, services
 from orchestra.testing.errors import ClusterError, FaultError
 from orchestra.testing.faults import ActiveFault, Faults
+from orchestra.testing.keeper import FOLDER_PREFIX, FOLDER_VARIABLE, Keeper, Settings
 from orchestra.testing.machines import switch
 from orchestra.testing.machines.daemons import Daemons
 from orchestra.testing.machines.machine import Machine
@@ -65,6 +66,7 @@ class RunningCluster:
     """`start` sets the attributes that have no value before. `stop` is needed after a failed start too."""
 
     folder: Path
+    keeper: Keeper
     daemons: Daemons
     faults: Faults
     server: str
@@ -100,7 +102,9 @@ class RunningCluster:
                 await first_of(self._start(), self._crashed.wait())
         except TimeoutError:
             logs = (f"{each.name}: {each.log_tail()}" for each in self.daemons.members())
-            raise ClusterError("\n".join([f"the cluster is not ready after {_READY_SECONDS:g} s", *logs])) from None
+            raise ClusterError(
+                "\n".join([f"the cluster is not ready after {_READY_SECONDS:g} s", *logs])
+            ) from None
         except OSError as error:
             raise ClusterError(f"the cluster does not start: {error}") from error
         if self._crashed.is_set():
@@ -113,14 +117,16 @@ class RunningCluster:
             self.switch = switch.Switch()
             self._resources.callback(self.switch.close)
         registries = await self._start_keeper()
-        no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), switch.GATEWAY]))
+        no_proxy = ",".join(
+            filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), switch.GATEWAY])
+        )
         self.daemons = Daemons(
             nodes=options.nodes,
             masters=options.masters,
             data_dir=self.folder,
             master_flags=options.master_flags,
             agent_flags=[f"--registries={registries}", *options.agent_flags],
-            variables={keeper.FOLDER_VARIABLE: str(self.folder), "no_proxy": no_proxy, "NO_PROXY": no_proxy},
+            variables={FOLDER_VARIABLE: str(self.folder), "no_proxy": no_proxy, "NO_PROXY": no_proxy},
             switch=self.switch,
             report=self._note_crash,
         )
@@ -132,13 +138,15 @@ class RunningCluster:
         await self._connect()
         await self._wait_for_nodes(list(self.daemons.agents))
         nodes = (await self.client.list(NODE)).items
-        self.faults.pod_ranges = {each.metadata.name: [*map(ip_network, each.spec.podCIDRs)] for each in nodes}
+        self.faults.pod_ranges = {
+            each.metadata.name: [*map(ip_network, each.spec.podCIDRs)] for each in nodes
+        }
 
     async def _start_keeper(self) -> Path:
         """Creates the folder and the gateway's sockets. Returns the path of the agents' registries.yaml."""
         options = self._options
         if options.data_dir is None:
-            self.folder = Path(tempfile.mkdtemp(prefix=keeper.FOLDER_PREFIX)).resolve()
+            self.folder = Path(tempfile.mkdtemp(prefix=FOLDER_PREFIX)).resolve()
         else:
             self.folder = options.data_dir.resolve()
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -160,18 +168,18 @@ class RunningCluster:
                     datagrams.bind((host, 53))
                     outbound = listener.fileno()
                     dns = datagrams.fileno()
-            settings = keeper.Settings(
+            settings = Settings(
                 str(self.folder), options.data_dir is not None, secret, options.internet,
                 test_process, cache.fileno(), outbound, dns,
             )  # fmt: skip
-            self._resources.push_async_callback(_clean_up, await keeper.Keeper.start(settings))
+            self.keeper = await Keeper.start(settings)
+            self._resources.push_async_callback(_clean_up, self.keeper)
         registries = self.folder / "registries.yaml"
         access.write_secret(registries, registries_file(f"{host}:{cache_port}", secret))
         return registries
 
     async def _connect(self) -> None:
-        secrets = await self.daemons.secrets()
-        self.credentials = Credentials(secrets.authorities.encode(), token=secrets.token)
+        self.credentials = await self.daemons.bootstrap()
         if self.switch is not None:
             self.server = rest_address = self._relays.listen(self._ways_to_masters, tries_all=True)
         else:
@@ -221,8 +229,9 @@ class RunningCluster:
     async def add_master(self, name: str, flags: Sequence[str]) -> Machine:
         if not re.fullmatch(f"m[1-{MASTERS_MAX}]", name):
             raise ValueError(f"a master's name is one of m1 to m{MASTERS_MAX}, not {name!r}")
+        token = await self.client.create_join_token(master=True)
         self.faults.forget(name)
-        await self.daemons.add_master(name, flags)
+        await self.daemons.add_master(name, ["--token", token.join_string, *flags])
         self._note(f"{name} joins")
         return self.daemons.machines[name]
 
@@ -281,7 +290,9 @@ class RunningCluster:
             return False
         return True
 
-    async def ways_to(self, namespace: str, name: str, port: int | str | None) -> tuple[Ways, tuple[str, int]]:
+    async def ways_to(
+        self, namespace: str, name: str, port: int | str | None
+    ) -> tuple[Ways, tuple[str, int]]:
         """Returns the ways to a Service's port, and a key that identifies that port."""
         service = await services.find_service(self.client, namespace, name)
         chosen = services.choose_port(service, port)
@@ -299,6 +310,6 @@ class RunningCluster:
         return self._addresses[key]
 
 
-async def _clean_up(process: keeper.Keeper) -> None:
+async def _clean_up(process: Keeper) -> None:
     if problem := await process.clean_up():
         raise ClusterError(f"the cluster cannot be removed: {problem}")

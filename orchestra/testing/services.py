@@ -57,7 +57,9 @@ async def find_service(client: Client, namespace: str, name: str) -> core.Servic
         return await client.get(SERVICE, namespace, name)
     except NotFound:
         names = ", ".join(each.metadata.name for each in (await client.list(SERVICE, namespace)).items)
-        raise ClusterError(f"the namespace {namespace} has no Service {name}, only: {names or 'none'}") from None
+        raise ClusterError(
+            f"the namespace {namespace} has no Service {name}, only: {names or 'none'}"
+        ) from None
 
 
 async def ways_to(
@@ -82,7 +84,9 @@ async def ways_to(
             service = await client.get(SERVICE, twin.metadata.namespace, twin.metadata.name)
         port = service.spec.ports[0]
     if is_isolated:
-        return lambda: [Way(each.name, each.open_socket, (service.spec.clusterIP, port.port)) for each in nodes()]
+        return lambda: [
+            Way(each.name, each.open_socket, (service.spec.clusterIP, port.port)) for each in nodes()
+        ]
     return lambda: [Way(each.name, socket.socket, (each.address, port.nodePort)) for each in nodes()]
 
 
@@ -92,11 +96,16 @@ async def wait_until_served(name: str, ways: Ways) -> None:
     Raises: ClusterError.
     """
     why = "timed out"
+    # A node drops the first SYN for a Service that it does not know yet, and TCP would wait a second.
+    patience = _POLL_SECONDS
     try:
         async with asyncio.timeout(_SERVED_SECONDS):
             while True:
                 try:
-                    _, connection = await connect(ways())
+                    async with asyncio.timeout(patience):
+                        _, connection = await connect(ways())
+                except TimeoutError:
+                    patience *= 2
                 except OSError as error:
                     why = error_phrase(error)
                     await asyncio.sleep(_POLL_SECONDS)

@@ -1,4 +1,4 @@
-"""Creates a new cluster's administrator and its join strings, and prints them as a line of JSON.
+"""Creates a new cluster's administrator and its nodes' join string, and prints them as a line of JSON.
 
 It runs on the first master's machine, where the master trusts it without credentials. Its argument is that
 master's address.
@@ -30,21 +30,17 @@ async def main(master: str) -> None:
     async with Client(master, credentials=Credentials()) as client:
         while True:
             try:
-                await client.whoami()
                 await client.status()
                 break
             except Unavailable:
                 await asyncio.sleep(_POLL_SECONDS)
-        user, for_nodes, for_masters = await asyncio.gather(
-            client.create_user(USER, ["system:masters"]),
-            client.create_join_token(ttl_seconds=0),
-            client.create_join_token(master=True, ttl_seconds=0),
+        user, join = await asyncio.gather(
+            client.create_user(USER, ["system:masters"]), client.create_join_token(ttl_seconds=0)
         )
     secrets = {
         "authorities": user.certificate.authorities.decode(),
         "token": user.token,
-        "node_join": for_nodes.join_string,
-        "master_join": for_masters.join_string,
+        "join_string": join.join_string,
     }
     print(json.dumps(secrets))
 

@@ -8,26 +8,20 @@ import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final
 
-from orchestra.hosts.local.addresses import DEFAULT_PORT, AddressBlock
+from orchestra.client import Credentials
+from orchestra.hosts.local.addresses import DEFAULT_PORT, PEER_PORT, AddressBlock
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.process import LocalProcess
+from orchestra.testing.access import write_secret
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.machines.isolated import IsolatedMachine
 from orchestra.testing.machines.machine import Machine
 from orchestra.testing.machines.switch import PREFIX, Switch
 from orchestra_agent.node.tree_removal import remove_tree
 
-
-class Secrets(NamedTuple):
-    """What `bootstrap.py` prints."""
-
-    # The CA certificates as PEM, and the administrator's bearer token.
-    authorities: str
-    token: str
-    node_join: str
-    master_join: str
+_JOIN_FILE: Final = "join-string"
 
 
 class Daemons(LocalCluster):
@@ -56,7 +50,6 @@ class Daemons(LocalCluster):
         self._switch = switch
         self._initial_token = os.urandom(16).hex()
         self._joining_flags: Sequence[str] = ()
-        self._secrets: asyncio.Task[Secrets] | None = None
         self.machines: dict[str, Machine] = {}
 
     def _reserve_addresses(self) -> tuple[AddressBlock, dict[str, str]]:
@@ -89,18 +82,18 @@ class Daemons(LocalCluster):
         if "--initial-cluster" in arguments:
             arguments += ["--token", self._initial_token]
         elif "--join" in arguments:
-            arguments += ["--token", (await self.secrets()).master_join, *self._joining_flags]
-        elif name in self.agents and self._switch is not None:
-            arguments += ["--join", (await self.secrets()).node_join]
+            arguments += self._joining_flags
+        elif name in self.masters:
+            # A lone master needs this address to be joined.
+            assert self._block is not None
+            arguments += ["--peer-listen", f"{self._block.master_address(1)}:{PEER_PORT}"]
+        elif self._switch is not None:
+            member.module = "orchestra.testing.machines.early_agent"
+            arguments.insert(0, str(self.data_dir / _JOIN_FILE))
         member.arguments = arguments
 
-    async def secrets(self) -> Secrets:
-        """Waits until the masters serve. Raises: ClusterError."""
-        if self._secrets is None:
-            self._secrets = asyncio.create_task(self._bootstrap())
-        return await self._secrets
-
-    async def _bootstrap(self) -> Secrets:
+    async def bootstrap(self) -> Credentials:
+        """Waits for the masters, lets the agents join, and returns an administrator. Raises: ClusterError."""
         command = [sys.executable, "-P", "-m", "orchestra.testing.machines.bootstrap", self.servers["m1"]]
         with tempfile.TemporaryFile(dir=self.data_dir) as output, open(os.devnull, "rb") as nothing:
             process = await self.machines["m1"].launch(command, os.environ, nothing.fileno(), output)
@@ -109,7 +102,10 @@ class Daemons(LocalCluster):
             text = output.read().decode(errors="replace")
         if code:
             raise ClusterError(f"the cluster's administrator cannot be created: {text.strip()}")
-        return Secrets(**json.loads(text.splitlines()[-1]))
+        secrets = json.loads(text.splitlines()[-1])
+        write_secret(self.data_dir / f"{_JOIN_FILE}.new", secrets["join_string"])
+        os.rename(self.data_dir / f"{_JOIN_FILE}.new", self.data_dir / _JOIN_FILE)
+        return Credentials(secrets["authorities"].encode(), token=secrets["token"])
 
     async def add_master(self, name: str, flags: Sequence[str]) -> None:
         """Starts a master on a new machine, in place of any with this name."""
@@ -122,8 +118,6 @@ class Daemons(LocalCluster):
 
     async def stop(self) -> None:
         """Kills the masters and agents at once. The keeper removes what they leave."""
-        if self._secrets is not None:
-            self._secrets.cancel()
         for machine in self.machines.values():
             await (machine.halt() if isinstance(machine, IsolatedMachine) else machine.kill_daemon())
         await super().stop()

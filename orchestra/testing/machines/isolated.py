@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from orchestra.aio.waiting import in_thread
 from orchestra.hosts.local.process import ChildProcess, LocalProcess, descendants
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.machines.machine import Machine
@@ -156,7 +157,7 @@ class IsolatedMachine(Machine):
 
     async def power_off(self) -> None:
         if self._init is not None:
-            self._switch.unplug(self.name)
+            await in_thread(self._switch.unplug, self.name)
         await self.halt()
 
     async def halt(self) -> None:

@@ -77,7 +77,8 @@ class Machine:
         # The end of the daemon would close its connections, which a power cut does not. So it is frozen.
         self.is_on = False
         await self.freeze()
-        await _signal_until((pid for pid in self.pids() if pid != self.pid), signal.SIGKILL, b"Z")
+        pids = await asyncio.to_thread(self.pids)
+        await _signal_until((pid for pid in pids if pid != self.pid), signal.SIGKILL, b"Z")
 
     async def kill_daemon(self, signal_number: int = signal.SIGKILL) -> None:
         self.daemon.stopping = True
@@ -89,13 +90,13 @@ class Machine:
     async def freeze(self) -> None:
         # A process may fork just before it stops.
         stopped: set[int] = set()
-        while running := [pid for pid in self.pids() if pid not in stopped]:
+        while running := [pid for pid in await asyncio.to_thread(self.pids) if pid not in stopped]:
             await _signal_until(running, signal.SIGSTOP, b"TtZD")
             stopped.update(running)
 
-    def thaw(self) -> None:
+    async def thaw(self) -> None:
         # Children first, so that no parent sees a stopped child.
-        for pid in reversed(self.pids()):
+        for pid in reversed(await asyncio.to_thread(self.pids)):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGCONT)
 

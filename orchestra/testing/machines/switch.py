@@ -49,7 +49,7 @@ class Switch:
         with netns.entered(None), Rtnetlink() as kernel:
             self._namespace = netns.open_current()
             kernel.add_bridge(_BRIDGE)
-            self._bridge = kernel.link(_BRIDGE).index
+            self._bridge = kernel.link(_BRIDGE).ifindex
             kernel.set_up(self._bridge, mac=_mac_of(GATEWAY))
             kernel.add_address(self._bridge, IPv4Address(GATEWAY), SUBNET.prefixlen)
             # The cluster's packets are only bridged, also where the kernel has br_netfilter.
@@ -86,10 +86,10 @@ class Switch:
             try:
                 ends = ((name, b"\x06" + _mac_of(address)[1:]), ("eth0", _mac_of(address)))
                 switch.add_veth(ends, _MTU, namespace)
-                port = switch.link(name).index
+                port = switch.link(name).ifindex
                 switch.join_bridge(port, self._bridge)
                 switch.set_up(port)
-                device = machine.link("eth0").index
+                device = machine.link("eth0").ifindex
                 machine.set_up(device)
                 machine.add_address(device, IPv4Address(address), SUBNET.prefixlen)
                 everywhere = ip_network("0.0.0.0/0")
