@@ -325,7 +325,7 @@ class Rtnetlink(Netlink):
         return found
 
     def add_address(self, link: int, ip: Ip, prefix: int | None = None) -> None:
-        """Adds an address, by default a /32 or /128. It works at once, without duplicate address detection."""
+        """Adds an address, by default a /32 or /128, without waiting for duplicate address detection."""
         flags = _IFA_F_NODAD if ip.version == 6 else 0
         head = _ADDRESS.pack(family_of(ip), prefix or ip.max_prefixlen, flags, link)
         self.request(_NEWADDR, head + encode_attribute(_IFA_LOCAL, ip.packed), CREATE_OR_REPLACE)

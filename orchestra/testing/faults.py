@@ -1,6 +1,6 @@
 """Injects faults into a test cluster's machines, checks that they took effect, and undoes them.
 
-Faults may overlap. A machine's state follows from all of its active faults, so an undo cannot end another one.
+Faults may overlap. A machine's state follows from all of its active faults, so one undo ends only one.
 """
 
 import asyncio
@@ -88,7 +88,7 @@ class Faults:
     ) -> ActiveFault:
         """Returns once the fault has taken effect. Raises: ValueError, NeedsRoot, FaultError.
 
-        `in_flight` returns the test's requests that enter the cluster through a node. They get a moment to end.
+        `in_flight` returns the test's requests that enter the cluster through a node. They may end first.
         """
         try:
             validate(spec)

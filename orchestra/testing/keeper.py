@@ -55,7 +55,7 @@ class Keeper:
     @classmethod
     async def start(cls, settings: Settings) -> "Keeper":
         descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
-        with open(f"{settings.folder}/keeper.log", "ab") as log:
+        with Path(settings.folder, "keeper.log").open("ab") as log:
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],
@@ -102,7 +102,7 @@ def _marked_processes(folder: Path) -> list[int]:
 
 
 async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
-    """Kills a cluster's processes, and removes its cgroups and its folder. Raises: OrchestraError, OSError."""
+    """Kills a cluster's processes, and removes its cgroups and folder. Raises: OrchestraError, OSError."""
     from orchestra.hosts.local.temporary import remove_temporary
     from orchestra_agent.daemon.cleanup import stop_leftovers
     from orchestra_agent.runtime.launcher import clear_leftovers

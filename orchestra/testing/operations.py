@@ -32,7 +32,9 @@ class Operations:
 
         A string is split into words as by a shell. Raises: CommandError.
         """
-        arguments = shlex.split(command) if isinstance(command, str) else [*map(os.fspath, command)]
+        arguments = (
+            shlex.split(command) if isinstance(command, str) else [os.fspath(word) for word in command]
+        )
         return await self._cluster.run(arguments, stdin.encode(), timeout)
 
     async def apply(

@@ -1,7 +1,7 @@
 """Ports on the host's localhost that lead to a test cluster's API and Services.
 
-Like a load balancer in front of the cluster, a relay avoids the machines that have a fault. So a test sees the
-failures of its application, and not those of its own way in.
+Like a load balancer in front of the cluster, a relay avoids the machines that have a fault. So a test sees
+the failures of its application, and not those of its own way in.
 """
 
 import asyncio

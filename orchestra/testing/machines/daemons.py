@@ -95,7 +95,7 @@ class Daemons(LocalCluster):
     async def bootstrap(self) -> Credentials:
         """Waits for the masters, lets the agents join, and returns an administrator. Raises: ClusterError."""
         command = [sys.executable, "-P", "-m", "orchestra.testing.machines.bootstrap", self.servers["m1"]]
-        with tempfile.TemporaryFile(dir=self.data_dir) as output, open(os.devnull, "rb") as nothing:
+        with tempfile.TemporaryFile(dir=self.data_dir) as output, Path(os.devnull).open("rb") as nothing:
             process = await self.machines["m1"].launch(command, os.environ, nothing.fileno(), output)
             code = await process.wait()
             output.seek(0)

@@ -134,7 +134,7 @@ class IsolatedMachine(Machine):
             raise ClusterError(f"{self.name} does not boot: {answer.decode(errors='replace').strip()}")
 
     def _write_own_files(self) -> list[str]:
-        """Writes the files that differ from the host's. Returns each one's path on the host and the machine."""
+        """Writes the files that differ from the host's. Returns pairs of paths for `init.py`."""
         folder = self.data_dir.with_suffix(".etc")
         folder.mkdir(exist_ok=True)
         try:

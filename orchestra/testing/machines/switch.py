@@ -10,6 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from ipaddress import IPv4Address, ip_network
+from pathlib import Path
 from typing import Final
 
 from orchestra.linux.rtnetlink import Route, Rtnetlink
@@ -20,7 +21,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 PREFIX: Final = "10.77"
 SUBNET: Final = ip_network(f"{PREFIX}.0.0/24")
 GATEWAY: Final = f"{PREFIX}.0.254"
-# The masters' default ranges. Packets for a lost node's pods follow the default route, and must get no answer.
+# The masters' default ranges. Packets for a lost node's pods take the default route, and get no answer.
 CLUSTER_RANGES: Final = ("10.244.0.0/16", "10.96.0.0/16")
 _BRIDGE: Final = "switch"
 _MTU: Final = 1500
@@ -54,8 +55,7 @@ class Switch:
             kernel.add_address(self._bridge, IPv4Address(GATEWAY), SUBNET.prefixlen)
             # The cluster's packets are only bridged, also where the kernel has br_netfilter.
             with contextlib.suppress(FileNotFoundError):
-                with open("/proc/sys/net/bridge/bridge-nf-call-iptables", "w") as setting:
-                    setting.write("0")
+                Path("/proc/sys/net/bridge/bridge-nf-call-iptables").write_text("0")
 
     def close(self) -> None:
         os.close(self._namespace)
