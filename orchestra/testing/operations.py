@@ -32,7 +32,9 @@ class Operations:
 
         A string is split into words as by a shell. Raises: CommandError.
         """
-        arguments = shlex.split(command) if isinstance(command, str) else [*map(os.fspath, command)]
+        arguments = (
+            shlex.split(command) if isinstance(command, str) else [os.fspath(word) for word in command]
+        )
         return await self._cluster.run(arguments, stdin.encode(), timeout)
 
     async def apply(
@@ -74,7 +76,9 @@ class Operations:
         cluster = self._cluster
         await wait_for_applications(cluster.client, namespace, cluster.faults.silent_machines(), timeout)
 
-    async def address(self, service: str, port: int | str | None = None, *, namespace: str = "default") -> str:
+    async def address(
+        self, service: str, port: int | str | None = None, *, namespace: str = "default"
+    ) -> str:
         """Returns a HOST:PORT on localhost that leads to a Service's TCP port, by default its first.
 
         It waits until the Service accepts a connection. The address stays the same through all faults.
