@@ -6,7 +6,7 @@
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from orchestra.aio import notify
@@ -18,6 +18,7 @@ from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.failover import FailoverGuard
+from orchestra.api.grpc.faults.contract import Masters
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -40,7 +41,7 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import connect_gate
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.master.tree.server import OwnFaults, connect_faults, start_access_actors, start_api_actors, start_member_actors
+from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
 from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
 from orchestra.pb import access_v1_pb2 as access
@@ -64,11 +65,11 @@ async def run_master(
     live: LiveSettings[MasterSettings],
     stop: asyncio.Event,
     branches: Sequence[Supervisor] = (),
-    faults: OwnFaults | None = None,
+    extend: Callable[[MasterParts], None] | None = None,
 ) -> None:
     """Runs a master until `stop` is set. `branches` are the caller's supervisors, to be listed in its tree.
 
-    Without `faults`, the master cannot be the target of a fault.
+    `extend` may add to the master's components before it serves.
     Raises: OrchestraError, with a message for the operator.
     """
     _tune_process()
@@ -91,7 +92,7 @@ async def run_master(
                 LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, loop_monitor, branches, faults)
+                await serve(backend, live, stop, loop_monitor, branches, extend)
         finally:
             await backend.close()
 
@@ -148,7 +149,7 @@ async def serve(
     stop: asyncio.Event,
     loop_monitor: LoopMonitor | None = None,
     branches: Sequence[Supervisor] = (),
-    faults: OwnFaults | None = None,
+    extend: Callable[[MasterParts], None] | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -160,7 +161,8 @@ async def serve(
         server = parts.server
         for branch in branches:
             parts.supervisor.adopt(branch)
-        connect_faults(parts, faults)
+        if extend is not None:
+            extend(parts)
         start_access_actors(parts)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         start_api_actors(parts)
@@ -239,6 +241,9 @@ async def _assemble(
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         server.add_vpn(gate)
+        server.faults.masters = Masters(
+            settings.name, backend.cluster_id, backend.members, backend.live_addresses
+        )
         parts.changes = changes
         parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects

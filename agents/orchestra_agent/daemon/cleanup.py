@@ -31,7 +31,7 @@ async def stop_leftovers(data_dir: Path) -> int:
     Returns how many processes it killed. Raises: OrchestraError.
     """
     if any((data_dir / FAULTS_FOLDER).glob("*")):
-        from orchestra_agent.faults.records import end_faults
+        from orchestra_agent.faults.effects import end_faults
 
         await asyncio.to_thread(end_faults, data_dir)
     # Containers are frozen while their volume is copied. Thaw them if the agent died during a copy.

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Final
 from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 
 if TYPE_CHECKING:
-    from orchestra_agent.faults.injector import FaultInjector
-    from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra.aio.actor import Factory
     from orchestra.base.clock import Clock
     from orchestra.pb import core
     from orchestra_agent.daemon.reporter import NodeReporter
     from orchestra_agent.daemon.sites import SiteSupport
     from orchestra_agent.daemon.updates import UpdateHandler
+    from orchestra_agent.faults.injector import FaultInjector
+    from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
     from orchestra_agent.network.component_metrics.ports import ComponentPorts
@@ -102,19 +102,16 @@ def kept_logs(context: WorkerContext, session: MasterSession) -> Factory[LogArch
 def faults(
     settings: AgentSettings, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
 ) -> Factory[FaultInjector]:
-    from orchestra_agent.faults.injector import FaultInjector, Node
+    from orchestra_agent.faults.injector import Contact, FaultInjector
 
-    def masters() -> list[str]:
+    def contact() -> Contact:
         registration = session.registration
-        return [registration.master, *(registration.masters or settings.masters)]
+        masters = [registration.master, *(registration.masters or settings.masters)]
+        ports = [each for each in (settings.kubelet_port, settings.health_port) if each]
+        return Contact(masters, identity.tls, ports)
 
-    return lambda: FaultInjector(
-        settings.data_dir,
-        settings.name,
-        is_local=settings.is_local,
-        masters=masters,
-        tls=lambda: identity.tls,
-        node=Node(runtime, settings.kubelet_port),
+    return partial(
+        FaultInjector, settings.data_dir, settings.name, contact, is_local=settings.is_local, runtime=runtime
     )
 
 

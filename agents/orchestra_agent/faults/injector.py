@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError, PreconditionFailed
 from orchestra.base.log import get_logger

@@ -26,7 +26,9 @@ _SIGEVENT_BYTES: Final = 64
 
 def first_environment() -> dict[str, str]:
     """Returns the environment with which this process was started. A daemon removes some variables."""
-    entries = (os.fsdecode(each).partition("=") for each in Path("/proc/self/environ").read_bytes().split(b"\0"))
+    entries = (
+        os.fsdecode(each).partition("=") for each in Path("/proc/self/environ").read_bytes().split(b"\0")
+    )
     return {name: value for name, _, value in entries if name}
 
 

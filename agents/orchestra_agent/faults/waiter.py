@@ -26,7 +26,11 @@ def feed_watchdog(address: str, pid: int, status: str) -> None:
     message = [f"WATCHDOG=1\nSTATUS={status}\n".encode()]
     target = "\0" + address[1:] if address.startswith("@") else address
     # systemd hears only the service's main process. Root may speak in its name.
-    credentials = (socket.SOL_SOCKET, socket.SCM_CREDENTIALS, struct.pack("iII", pid, os.getuid(), os.getgid()))
+    credentials = (
+        socket.SOL_SOCKET,
+        socket.SCM_CREDENTIALS,
+        struct.pack("iII", pid, os.getuid(), os.getgid()),
+    )
     # After an error, the watchdog may restart the daemon, which only ends the fault early.
     with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
         try:

@@ -4,6 +4,8 @@ Its flags may also come from environment variables and from a file, which SIGHUP
 """
 
 import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
 
 from orchestra.base.errors import UsageError
 from orchestra.base.log import get_logger
@@ -12,6 +14,11 @@ from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
 from orchestra.cli.daemons.reloading import DaemonConfiguration
 from orchestra.cli.session import Session
+
+if TYPE_CHECKING:
+    from orchestra.aio.actor import Factory
+    from orchestra.master.parts import MasterParts
+    from orchestra_agent.faults.injector import FaultInjector
 
 log = get_logger("config")
 
@@ -32,11 +39,12 @@ def run_master_command(session: Session) -> int:
     from orchestra.master.run import run_master
 
     initial_settings = config.live.value
+    accept_faults = partial(_accept_faults, with_parent=config.options.with_parent)
 
     async def main(stop: asyncio.Event) -> int:
         async with config.reloading() as reloader:
             if not initial_settings.follows_address:
-                await run_master(config.live, stop, [reloader])
+                await run_master(config.live, stop, [reloader], accept_faults)
                 return 0
             from orchestra.cli.daemons.address_following import stop_when_address_changes
 
@@ -44,12 +52,49 @@ def run_master_command(session: Session) -> int:
                 stop_when_address_changes(config.options.advertise, initial_settings.advertise, stop)
             )
             try:
-                await run_master(config.live, stop, [reloader])
+                await run_master(config.live, stop, [reloader], accept_faults)
                 return _ADDRESS_CHANGED if watcher.done() else 0
             finally:
                 watcher.cancel()
 
     return run_until_stopped(main, with_parent=config.options.with_parent)
+
+
+def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:
+    """Lets a master be the target of faults. That takes code of the agent, which `master` may not import."""
+    from orchestra.aio.actor import OnDemand
+    from orchestra.aio.rpc.http2.sockets import Dialling
+    from orchestra.base.addresses import host_and_port, host_port, is_loopback
+
+    settings = parts.live.value
+    is_local = with_parent and is_loopback(settings.listen)
+    if is_local and settings.peer_listen.startswith("127."):
+        Dialling.loopback_source = host_and_port(settings.peer_listen)[0]
+
+    def load() -> "Factory[FaultInjector]":
+        from orchestra_agent.faults.injector import Contact, FaultInjector
+
+        def contact() -> Contact:
+            own = settings.api_address(parts.port) or host_port("127.0.0.1", parts.port)
+            ports = [host_and_port(each)[1] for each in (settings.peer_listen, settings.etcd_listen) if each]
+            return Contact(
+                masters=[own, *parts.backend.addresses()],
+                tls=parts.backend.gate.keys.dial_tls(own),
+                ports=list(filter(None, (parts.port, *ports))),
+                addresses=() if is_local else parts.network.own_addresses(),
+            )
+
+        return partial(FaultInjector, settings.data_dir, settings.name, contact, is_local=is_local)
+
+    async def execute(command: bytes) -> bytes:
+        return await (await injector.get()).execute(command)
+
+    injector = OnDemand(load)
+    # An earlier run may have left faults to undo.
+    if any(settings.data_dir.glob("faults/*")):
+        injector.needed.set()
+    parts.supervisor.start("faults", injector)
+    parts.server.faults.execute_here = execute
 
 
 COMMANDS = (

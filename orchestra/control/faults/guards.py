@@ -60,7 +60,9 @@ class Outlook:
         """An `other` of "" is a client."""
 
         def is_between(effect: Effect, near: str, far: str) -> bool:
-            return near in effect.side and far not in effect.side and (not effect.peers or far in effect.peers)
+            return (
+                near in effect.side and far not in effect.side and (not effect.peers or far in effect.peers)
+            )
 
         return sum(
             each.severity
@@ -115,7 +117,9 @@ def check(request: InjectRequest, effect: Effect, active: Sequence[Effect], clus
             danger += f" ({len(dangers)} claims are at risk)"
         warnings.append(f"it {danger}")
         if not request.allow_data_loss:
-            refusals.append(f"{'It also' if refusals else fault} {danger}. To go ahead, pass --allow-data-loss")
+            refusals.append(
+                f"{'It also' if refusals else fault} {danger}. To go ahead, pass --allow-data-loss"
+            )
     if refusals:
         raise PreconditionFailed(". ".join(refusals))
     return Verdict(breaks_quorum, warnings)
@@ -144,7 +148,9 @@ def _data_dangers(seconds: float, cluster: Cluster, before: Outlook, after: Outl
         if volume.metadata.annotations.get(REPLICA_STATE, AGEING) != AGEING:
             continue
         node = volumes.node_of(volume)
-        failover = seconds_of(of_class.get(FAILOVER_SECONDS, "")) or int(REPLICATED_PARAMETERS[FAILOVER_SECONDS])
+        failover = seconds_of(of_class.get(FAILOVER_SECONDS, "")) or int(
+            REPLICATED_PARAMETERS[FAILOVER_SECONDS]
+        )
         safe_seconds = failover - RETURN_SECONDS
         if seconds > safe_seconds and volume.spec.claimRef.name and is_newly_lost(node):
             shorter = f". A fault of up to {safe_seconds} s is safe" if safe_seconds > 0 else ""

@@ -389,6 +389,9 @@ class _Viewer:
 
         publisher = self._publisher
         index = self._publisher.index
+        # These come first, because they may explain all others.
+        if self._sees_masters or kinds.NODE in self._listable:
+            yield from map(_problem_of_finding, publisher.fault_findings)
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)

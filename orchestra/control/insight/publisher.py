@@ -98,6 +98,7 @@ class OverviewPublisher:
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
         self.actor_findings: Sequence[Finding] = ()
+        self.fault_findings: Sequence[Finding] = ()
         self.disk_findings: Sequence[Finding] = ()
         # The destinations of notifications that keep failing. The notifier sets it.
         self.destination_findings: Sequence[Finding] = ()
@@ -271,6 +272,7 @@ class OverviewPublisher:
             self.masters,
             self.master_findings,
             self.actor_findings,
+            self.fault_findings,
             self.mesh_findings,
             self.backup_time,
             self.backup_problems,
@@ -350,6 +352,8 @@ class OverviewPublisher:
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+        if self._masters.faults is not None:
+            self.fault_findings = await self._masters.faults()
         if self._masters.actor_trees is not None:
             trees = await self._masters.actor_trees()
             self.actor_findings = [each for tree in trees for each in actor_findings(tree)]

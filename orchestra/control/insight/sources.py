@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
+from orchestra.objects.findings.finding import Finding
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.ledger_v1_pb2 import Report
 
@@ -24,6 +25,8 @@ class MastersInfo:
     # None if no backups are scheduled.
     backups: Callable[[], Awaitable[Report]] | None = None
     actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] | None = None
+    # Returns a finding for each fault that an administrator has injected, while it lasts.
+    faults: Callable[[], Awaitable[Sequence[Finding]]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,35 +1,10 @@
 """The actors that every master runs, whether or not it leads."""
 
-from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 from orchestra.aio.actor import Actor, Factory, OnDemand
 from orchestra.aio.waiting import follow_clock_jumps
-from orchestra.api.grpc.faults import Masters
 from orchestra.master.parts import MasterParts
-
-
-class OwnFaults(NamedTuple):
-    """The code that injects faults into this process. It is the agent's, which a master does not import."""
-
-    # Runs in a thread, as the argument of `OnDemand` does.
-    load: Callable[[MasterParts], Factory["Injector"]]
-    # Whether an earlier run has left faults, which may have to be undone.
-    has_records: bool
-
-
-def connect_faults(parts: MasterParts, own: OwnFaults | None) -> None:
-    service = parts.server.faults
-    backend = parts.backend
-    service.masters = Masters(
-        parts.live.value.name, backend.cluster_id, backend.members, backend.live_addresses
-    )
-    if own is not None:
-        service.injector = OnDemand(partial(own.load, parts))
-        if own.has_records:
-            service.injector.needed.set()
-        parts.supervisor.start("faults", service.injector)
 
 
 def start_access_actors(parts: MasterParts) -> None:

@@ -145,6 +145,7 @@ class MasterServices:
             own_name=self._settings.name,
             members=lambda: () if members is None else members.list_members().members,
             actor_trees=server.cluster.actor_trees.of_masters,
+            faults=server.faults.findings,
             backups=None if self._settings.backups is None else self._backup_summary,
         )
         insight = InsightLeader(

@@ -155,7 +155,9 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     try:
         for timeout_s in _ATTEMPT_TIMEOUTS_S:
             with contextlib.ExitStack() as undo:
-                if _freeze(freezer_files, timeout_s, undo) and (not tags or stop_containers(tags, timeout_s, undo)):
+                if _freeze(freezer_files, timeout_s, undo) and (
+                    not tags or stop_containers(tags, timeout_s, undo)
+                ):
                     os.write(1, b"paused\n")
                     if not select.select([0], [], [], float(seconds))[0]:
                         return 1

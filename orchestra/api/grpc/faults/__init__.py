@@ -1,48 +1,96 @@
-"""The gRPC service Faults. Followers forward each call to the leader, which imports its code at first use."""
+"""The gRPC services Faults and FaultHolders, whose code is imported at first use.
 
+Followers forward the calls that need an agent to the leader. They answer the others themselves, because a
+fault may have taken the leader away.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import Message
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
+from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.api.grpc.faults.contract import Masters
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import NotSupported
+from orchestra.pb import faults_v1_holders_pb2 as holders_pb
 from orchestra.pb import faults_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.api.grpc.faults.holders import Holders
     from orchestra.api.grpc.faults.probes import ProbeCalls
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.objects.findings.finding import Finding
 
 FAULTS: Final = pb.DESCRIPTOR.services_by_name["Faults"]
+FAULT_HOLDERS: Final = holders_pb.DESCRIPTOR.services_by_name["FaultHolders"]
+
+
+async def _refuse(command: bytes) -> bytes:
+    raise NotSupported("this master cannot be the target of a fault")
 
 
 class FaultsService:
+    # Set when the master is assembled.
+    masters: Masters
+
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
         self._objects = objects
         self._agents = agents
         self._forwarding = forwarding
+        # Takes an encoded Command for this master, and returns the encoded Daemon.
+        self.execute_here: Callable[[bytes], Awaitable[bytes]] = _refuse
+        self._loaded: Holders | None = None
 
     async def _forward(self, method: str, request: Message, context: Context) -> bytes:
         path = f"/{FAULTS.full_name}/{method}"
         return await self._forwarding.unary(path, request.SerializeToString(), context)
 
+    async def _holders(self) -> "Holders":
+        await import_in_thread("orchestra.api.grpc.faults.holders")
+        from orchestra.api.grpc.faults.holders import Holders
+
+        if self._loaded is None:
+            self._loaded = Holders(self._objects.store, self.masters.cluster_id, self._objects.clock)
+        return self._loaded
+
     async def Inject(self, request: pb.InjectRequest, context: Context) -> pb.Fault | bytes:
-        if self._agents.hub is None:
+        store = (await self._holders()).store
+        if (hub := self._agents.hub) is None:
+            from orchestra.api.grpc.faults.holders import audit_request
+
+            audit_request(request.id, request)
             return await self._forward("Inject", request, context)
-        raise NotSupported("this master cannot inject faults")
+        await import_in_thread("orchestra.api.grpc.faults.injection")
+        from orchestra.api.grpc.faults.daemons import Daemons
+        from orchestra.api.grpc.faults.injection import Injection
 
-    async def Undo(self, request: pb.UndoRequest, context: Context) -> pb.Fault | bytes:
-        if self._agents.hub is None:
-            return await self._forward("Undo", request, context)
-        raise NotSupported("this master cannot undo faults")
+        daemons = Daemons(hub, self._forwarding, self.execute_here)
+        via = str(dict(context.invocation_metadata()).get(FORWARDED_BY, ""))
+        return await Injection(store, self.masters, daemons, hub.informers, via).run(request)
 
-    async def List(self, request: pb.ListRequest, context: Context) -> pb.ListResponse | bytes:
-        if self._agents.hub is None:
-            return await self._forward("List", request, context)
-        return pb.ListResponse()
+    async def Get(self, request: pb.GetRequest, context: Context) -> pb.Fault:
+        return await (await self._holders()).get(request.id)
+
+    async def Undo(self, request: pb.UndoRequest, context: Context) -> pb.Fault:
+        return await (await self._holders()).undo(request.id)
+
+    async def List(self, request: pb.ListRequest, context: Context) -> pb.ListResponse:
+        return pb.ListResponse(faults=await (await self._holders()).all_faults())
+
+    async def findings(self) -> "Sequence[Finding]":
+        """Returns the active faults, for the overview."""
+        return await (await self._holders()).findings()
+
+    async def Execute(self, request: holders_pb.Command, context: Context) -> bytes:
+        return await self.execute_here(request.SerializeToString())
+
+    async def Report(self, request: holders_pb.HolderReport, context: Context) -> holders_pb.HolderReply:
+        return await (await self._holders()).report(request)
 
     async def StartProbe(self, request: pb.StartProbeRequest, context: Context) -> pb.Probe | bytes:
         if (hub := self._agents.hub) is None:

@@ -4,18 +4,21 @@ import asyncio
 import contextlib
 import hashlib
 import hmac
+from collections.abc import Callable
 from typing import Final
 
 from orchestra.aio.waiting import first_of
+from orchestra.base.clock import Clock
 from orchestra.base.errors import DeadlineExceeded, Forbidden, Unavailable
 from orchestra.control.faults import records
 from orchestra.control.faults.stored import FaultStore
 from orchestra.objects.faults.specs import describe
+from orchestra.objects.findings.finding import Finding
 from orchestra.objects.times import format_seconds
 from orchestra.pb import faults_v1_holders_pb2 as pb
-from orchestra.pb.faults_v1_pb2 import Fault
+from orchestra.pb.faults_v1_pb2 import Fault, InjectRequest
 from orchestra.security.access.calls import CALLER
-from orchestra.store.kv.contract import StoreUnavailable
+from orchestra.store.kv.contract import Store, StoreUnavailable
 
 # How long one attempt waits for the store, which the fault may have left without a majority.
 _STORE_SECONDS: Final = 1.5
@@ -28,21 +31,27 @@ def hash_of(secret: bytes) -> bytes:
     return hashlib.sha256(secret).digest()
 
 
-def audit(fault_id: str, description: str) -> None:
+def _audit(fault_id: str, description: str) -> None:
     caller = CALLER.get()
     caller.set_audited_name(fault_id)
     caller.add_audit_annotation("orchestra.dev/fault", description)
 
 
+def audit_request(fault_id: str, request: InjectRequest) -> None:
+    options = ("allow_quorum_loss", "allow_data_loss", "spare_master", "dry_run")
+    chosen = [name.replace("_", " ") for name in options if getattr(request, name)]
+    _audit(fault_id, ", ".join([f"{describe(request.spec)} for {request.duration_ms / 1000:g} s", *chosen]))
+
+
 class Holders:
-    def __init__(self, store: FaultStore) -> None:
-        self._store = store
+    def __init__(self, store: Store, cluster_id: Callable[[], str], clock: Clock) -> None:
+        self.store = FaultStore(store, cluster_id, clock)
         # For each fault whose holder has called this master: whether this master was asked to undo it.
         self._wants_undo: dict[str, asyncio.Event] = {}
 
     async def report(self, report: pb.HolderReport) -> pb.HolderReply:
         """Its caller is not authenticated, so only the right secret gets further than a local read."""
-        store = self._store
+        store = self.store
         if report.cluster != store.cluster_id():
             return pb.HolderReply(is_stored=True, undo=True)
         known = await store.read(is_local=True)
@@ -74,8 +83,15 @@ class Holders:
             undo=wants_undo.is_set() or record.wants_undo or has_ended or has_expired,
         )
 
+    async def all_faults(self) -> list[Fault]:
+        known = await self.store.read()
+        return [records.view(each, self.store.now_ms()) for each in known.records]
+
+    async def findings(self) -> list[Finding]:
+        return list(records.findings(await self.store.read(is_local=True), self.store.now_ms()))
+
     async def get(self, fault_id: str) -> Fault:
-        store = self._store
+        store = self.store
 
         def view(current: pb.Records) -> Fault:
             return records.view(records.get(current, fault_id), store.now_ms())
@@ -86,7 +102,7 @@ class Holders:
         return view(await store.read())
 
     async def undo(self, fault_id: str) -> Fault:
-        store = self._store
+        store = self.store
         deadline = asyncio.get_running_loop().time() + _UNDO_SECONDS
 
         def view(current: pb.Records) -> Fault:
@@ -97,7 +113,7 @@ class Holders:
                 records.get(current, fault_id).wants_undo = True
 
         if (record := records.find(await store.read(is_local=True), fault_id)) is not None:
-            audit(fault_id, describe(record.fault.spec))
+            _audit(fault_id, describe(record.fault.spec))
         while True:
             if fault_id in self._wants_undo:
                 self._wants_undo[fault_id].set()

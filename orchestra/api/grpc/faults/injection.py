@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.api.grpc.faults.contract import Masters
 from orchestra.api.grpc.faults.daemons import Daemons, or_error
-from orchestra.api.grpc.faults.holders import audit, hash_of
+from orchestra.api.grpc.faults.holders import audit_request, hash_of
 from orchestra.base.errors import (
     AlreadyExists,
     ApiError,
@@ -17,7 +17,7 @@ from orchestra.base.errors import (
 from orchestra.control.faults import guards, plans, records
 from orchestra.control.faults.model import Cluster, Master, master_party
 from orchestra.control.faults.stored import FaultStore
-from orchestra.objects.faults.specs import NETWORK_KINDS, describe, validate_request
+from orchestra.objects.faults.specs import NETWORK_KINDS, validate_request
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, STORAGE_CLASS
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.api_v1_pb2 import ClusterMember
@@ -56,7 +56,7 @@ class Injection:
         earlier = records.find(known, fault_id)
         if is_for_leader:
             request.spec.master = earlier.fault.spec.master if earlier else self._masters.own_name
-        audit(fault_id, _summary(request))
+        audit_request(fault_id, request)
         if earlier is not None:
             if earlier.fault.spec != request.spec:
                 raise AlreadyExists(f"another fault has the id {fault_id}", kind="faults", name=fault_id)
@@ -84,7 +84,9 @@ class Injection:
                 warnings=[*plan.warnings, *verdict.warnings],
                 breaks_quorum=verdict.breaks_quorum,
             )
-            records.add(current, pb.Record(fault=fault, secret_hash=hash_of(secret), effect=plan.effect), now_ms)
+            records.add(
+                current, pb.Record(fault=fault, secret_hash=hash_of(secret), effect=plan.effect), now_ms
+            )
 
         if request.dry_run:
             add(known)
@@ -93,7 +95,9 @@ class Injection:
             fault.ClearField("state")
             return fault
         fault = records.get(await self._store.update(add), fault_id).fault
-        breaks_call = fault.breaks_quorum or not self._path.isdisjoint((*plan.effect.stopped, *plan.effect.side))
+        breaks_call = fault.breaks_quorum or not self._path.isdisjoint(
+            (*plan.effect.stopped, *plan.effect.side)
+        )
         order = pb.Order(
             id=fault_id,
             secret=secret,
@@ -156,10 +160,9 @@ class Injection:
     ) -> dict[str, pb.Daemon]:
         """Returns the target's daemon, and the others on its machine that could carry out the fault."""
         target = plans.target_of(spec, cluster)
-        for record in records.active_records(known, self._store.now_ms()):
-            outlook = guards.Outlook(cluster, [record.effect])
-            if outlook.is_lost(spec.node) if spec.node else outlook.is_cut_off(target):
-                if record.effect.severity in (0, guards.CUT) and target != master_party(self._masters.own_name):
+        if spec.master != self._masters.own_name:
+            for record in records.active_records(known, self._store.now_ms()):
+                if guards.Outlook(cluster, [record.effect]).is_cut_off(target):
                     raise records.out_of_reach(target, record.fault)
         daemons = {master_party(it.name): it.daemon for it in cluster.masters.values() if it.daemon}
         if spec.node:
@@ -217,10 +220,3 @@ class Injection:
             for address, answer in zip(addresses, answers, strict=True)
             if isinstance(answer, pb.Daemon)
         ]
-
-
-def _summary(request: InjectRequest) -> str:
-    """Describes a request for the audit log."""
-    options = ("allow_quorum_loss", "allow_data_loss", "spare_master", "dry_run")
-    chosen = [name.replace("_", " ") for name in options if getattr(request, name)]
-    return ", ".join([f"{describe(request.spec)} for {request.duration_ms / 1000:g} s", *chosen])

@@ -198,7 +198,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     },
     "faults.v1.FaultHolders": {
         "Execute": lambda request: (
-            Attributes("update" if request.order.id else "get", ORCHESTRA_API_GROUP, "faults", "", request.order.id),
+            Attributes(
+                "update" if request.order.id else "get", ORCHESTRA_API_GROUP, "faults", "", request.order.id
+            ),
             EVERYTHING,
         ),
         # The handler checks the fault's secret.
