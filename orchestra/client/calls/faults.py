@@ -1,5 +1,6 @@
 """The client's calls that inject faults and probe Services, which `faults_v1.proto` documents."""
 
+import asyncio
 import os
 import time
 from collections.abc import Sequence
@@ -34,8 +35,8 @@ class FaultCalls:
     async def inject(self, request: pb.InjectRequest) -> pb.Fault:
         """Injects a fault, and returns once it has taken effect.
 
-        Raises: PreconditionFailed if it would break the masters' quorum or may lose writes, unless allowed, and
-        if it has not taken effect.
+        Raises: PreconditionFailed if it would break the masters' quorum or may lose writes, unless allowed,
+        and if it has not taken effect.
         """
         named = pb.InjectRequest(id=os.urandom(4).hex())
         named.MergeFrom(request)
@@ -61,6 +62,7 @@ class FaultCalls:
                 # If it had failed, the masters would have said so. Otherwise they are electing a leader.
                 if fault.breaks_quorum:
                     fault.state = pb.Fault.ACTIVE
+                await asyncio.sleep(0.05)
         return fault
 
     async def undo(self, fault_id: str) -> pb.Fault:

@@ -21,6 +21,7 @@ from orchestra.pb.faults_v1_holders_pb2 import Daemon, Effect, Order, PacketScop
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 
 _LOOPBACK: Final = "127.0.0.1"
+_API_HOSTS: Final = (_LOOPBACK, LOCAL_API_HOST)
 _ALL_LOOPBACK: Final = "127.0.0.0/8"
 
 
@@ -166,31 +167,33 @@ def _shared_api_port(master: Master) -> int:
 
 
 def _local_scopes(cluster: Cluster, target: str, peers: Sequence[str]) -> list[PacketScope]:
-    """Returns the scopes for a process of `orchestra up`, where all masters may listen on 127.0.0.1."""
+    """Returns the scopes for a process of `orchestra up`.
+
+    Each connects from an address of its own, but the masters' APIs may differ only in their port. A scope
+    with the shared address spares the other APIs' ports. It needs to be separate from that of the own
+    addresses, where the same port number may be Raft's.
+    """
     own_pods = _pod_cidrs(cluster.nodes_among([target]))
-    own = [each for each in _hosts(cluster, [target]) if each != _LOOPBACK]
+    own = [*(each for each in _hosts(cluster, [target]) if each != _LOOPBACK), *own_pods]
     others = peers or _all_but(cluster, [target])
-    hosts = [*_hosts(cluster, others), *_pod_cidrs(cluster.nodes_among(others))]
-    if cluster.masters_among(others):
-        hosts.append(LOCAL_API_HOST)
-    port_by_master = {master_party(it.name): _shared_api_port(it) for it in cluster.masters.values()}
+    hosts = [each for each in _hosts(cluster, others) if each != _LOOPBACK]
+    hosts += _pod_cidrs(cluster.nodes_among(others))
+    api_ports = {master_party(each.name): _shared_api_port(each) for each in cluster.masters.values()}
+
+    def api_ports_except(parties: Sequence[str]) -> list[int]:
+        return [port for party, port in api_ports.items() if port and party not in parties]
+
     scopes = []
-    if own:
-        unaffected = [port for party, port in port_by_master.items() if port and party not in others]
-        scopes.append(
-            PacketScope(
-                own=[*own, *own_pods],
-                peers=hosts if peers else [*hosts, _ALL_LOOPBACK],
-                everyone=not peers,
-                own_pods=own_pods,
-                spared_ports=unaffected,
-            )
-        )
-    if api_port := port_by_master.get(target, 0):
-        # Clients on 127.0.0.1 keep reaching this API, as they would on a real master's own machine.
-        scope = PacketScope(own=[_LOOPBACK, LOCAL_API_HOST], everyone=not peers, own_ports=[api_port])
-        if peers:
-            scope.peers.extend(each for each in hosts if each not in scope.own)
-            scope.spared_ports.extend(port for port in port_by_master.values() if port not in (0, api_port))
-        scopes.append(scope)
+    if own and not peers:
+        scopes.append(PacketScope(own=own, peers=[*hosts, _ALL_LOOPBACK], everyone=True, own_pods=own_pods))
+    elif own:
+        if hosts:
+            scopes.append(PacketScope(own=own, peers=hosts))
+        if any(api_ports.get(each) for each in peers):
+            scopes.append(PacketScope(own=own, peers=_API_HOSTS, spared_ports=api_ports_except(peers)))
+    # Clients on 127.0.0.1 keep reaching the target's API, as they would on a real master's own machine.
+    if api_ports.get(target) and not peers:
+        scopes.append(PacketScope(own=_API_HOSTS, everyone=True, own_ports=[api_ports[target]]))
+    elif api_ports.get(target):
+        scopes.append(PacketScope(own=_API_HOSTS, peers=hosts, spared_ports=api_ports_except([target])))
     return scopes
