@@ -6,7 +6,7 @@
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 
 from orchestra.aio import notify
@@ -18,6 +18,7 @@ from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.failover import FailoverGuard
+from orchestra.api.grpc.faults.contract import Masters
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -61,10 +62,14 @@ _ADDRESSES_MAX = 8
 
 
 async def run_master(
-    live: LiveSettings[MasterSettings], stop: asyncio.Event, branches: Sequence[Supervisor] = ()
+    live: LiveSettings[MasterSettings],
+    stop: asyncio.Event,
+    branches: Sequence[Supervisor] = (),
+    extend: Callable[[MasterParts], None] | None = None,
 ) -> None:
     """Runs a master until `stop` is set. `branches` are the caller's supervisors, to be listed in its tree.
 
+    `extend` may add to the master's components before it serves.
     Raises: OrchestraError, with a message for the operator.
     """
     _tune_process()
@@ -87,7 +92,7 @@ async def run_master(
                 LoopMonitor() as loop_monitor,  # Logs slow iterations of the event loop.
                 live.subscribe(lambda new: backend.gate.reconfigure(new.caller_limits, new.audit)),
             ):
-                await serve(backend, live, stop, loop_monitor, branches)
+                await serve(backend, live, stop, loop_monitor, branches, extend)
         finally:
             await backend.close()
 
@@ -144,6 +149,7 @@ async def serve(
     stop: asyncio.Event,
     loop_monitor: LoopMonitor | None = None,
     branches: Sequence[Supervisor] = (),
+    extend: Callable[[MasterParts], None] | None = None,
 ) -> None:
     """Serves the API on an open store, and takes part in the leader election, until `stop` is set.
 
@@ -155,6 +161,8 @@ async def serve(
         server = parts.server
         for branch in branches:
             parts.supervisor.adopt(branch)
+        if extend is not None:
+            extend(parts)
         start_access_actors(parts)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         start_api_actors(parts)
@@ -233,6 +241,9 @@ async def _assemble(
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         server.add_vpn(gate)
+        server.faults.masters = Masters(
+            settings.name, backend.cluster_id, backend.members, backend.live_addresses
+        )
         parts.changes = changes
         parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects

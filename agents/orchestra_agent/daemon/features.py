@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from orchestra_agent.daemon.reporter import NodeReporter
     from orchestra_agent.daemon.sites import SiteSupport
     from orchestra_agent.daemon.updates import UpdateHandler
+    from orchestra_agent.faults.injector import FaultInjector
+    from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
     from orchestra_agent.network.component_metrics.ports import ComponentPorts
@@ -95,6 +97,22 @@ def kept_logs(context: WorkerContext, session: MasterSession) -> Factory[LogArch
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
 
     return partial(LogArchiver, context, lambda: session.stub)
+
+
+def faults(
+    settings: AgentSettings, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
+) -> Factory[FaultInjector]:
+    from orchestra_agent.faults.injector import Contact, FaultInjector
+
+    def contact() -> Contact:
+        registration = session.registration
+        masters = [registration.master, *(registration.masters or settings.masters)]
+        ports = [each for each in (settings.kubelet_port, settings.health_port) if each]
+        return Contact(masters, identity.tls, ports)
+
+    return partial(
+        FaultInjector, settings.data_dir, settings.name, contact, is_local=settings.is_local, runtime=runtime
+    )
 
 
 def loads(
