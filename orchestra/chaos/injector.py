@@ -1,13 +1,14 @@
 """Injects faults and follows them to their end, even if they cut this process off from the masters."""
 
 import asyncio
+import secrets
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple, Self
 
 from orchestra.aio.waiting import run_to_completion
-from orchestra.base.errors import ApiError, NotFound, OrchestraError
+from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.units import NS_PER_MS
 from orchestra.chaos.survey import PATIENCE_SECONDS, POLL_SECONDS, TRANSIENT, now, patiently
 from orchestra.client import Client
@@ -89,47 +90,27 @@ class Injector:
         """
         if not (planned.preview.local or self.is_confirmed):
             raise OrchestraError(f"the {planned} would affect a real machine: add --yes to allow that")
-        known = {each.id for each in await patiently(self._client.faults.list)}
-        self._injection = asyncio.create_task(self._inject(planned, known))
+        self._injection = asyncio.create_task(self._inject(planned))
         try:
             return await asyncio.shield(self._injection)
         finally:
             if self._injection.done():
                 self._injection = None
 
-    async def _inject(self, planned: PlannedFault, known: set[str]) -> InjectedFault:
+    async def _inject(self, planned: PlannedFault) -> InjectedFault:
+        # With its id, a request whose answer the fault itself has swallowed can be repeated.
+        request = InjectRequest(id=secrets.token_hex(4))
+        request.MergeFrom(planned.request)
         asked = now()
-        while True:
-            try:
-                fault = await self._client.faults.inject(planned.request)
-                break
-            except TRANSIENT as error:
-                if not error.not_done:
-                    fault = await self._find_unanswered(planned, known, error)
-                    break
-                if now() > asked + PATIENCE_SECONDS:
-                    raise
-            await asyncio.sleep(POLL_SECONDS)
+        fault = await patiently(
+            lambda: self._client.faults.inject(request), planned.seconds + PATIENCE_SECONDS
+        )
         age = (self._client.now_ns() / NS_PER_MS - fault.started_ms) / 1000
         started = min(max(asked, now() - age), now())
         injected = InjectedFault(fault, started, started + planned.seconds)
         self.active.append(injected)
         self._update(injected, fault)
         return injected
-
-    async def _find_unanswered(self, planned: PlannedFault, known: set[str], error: ApiError) -> Fault:
-        """Returns the fault of a request whose answer was lost. Raises `error` if there is none."""
-        spec = planned.preview.spec
-        deadline = now() + planned.seconds + PATIENCE_SECONDS
-        while now() < deadline:
-            faults = await patiently(self._client.faults.list, deadline - now())
-            fault = next((each for each in faults if each.id not in known and each.spec == spec), None)
-            if fault is None:
-                break
-            if fault.state != Fault.STARTING:
-                return fault
-            await asyncio.sleep(POLL_SECONDS)
-        raise error
 
     def _update(self, injected: InjectedFault, fault: Fault) -> None:
         """Records a fault's state. Raises: OrchestraError if it has failed."""
@@ -139,7 +120,7 @@ class Injector:
             injected.ended = min(injected.started + lasted, now())
             self.active.remove(injected)
         if fault.state == Fault.FAILED:
-            raise OrchestraError(f"the {injected} has failed: {fault.message}")
+            raise OrchestraError(f"fault {fault.id} has failed: {fault.message}")
 
     async def refresh(self) -> list[InjectedFault]:
         """Returns the faults that have ended since the last call.

@@ -1,8 +1,8 @@
 """Chooses how an application's Service is probed, and combines the results of probes."""
 
 from collections import Counter
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
 
 from orchestra.chaos.applications import Application, Inventory
 from orchestra.chaos.weaknesses import services_of
@@ -11,12 +11,28 @@ from orchestra.objects.selectors import selector_from
 from orchestra.pb import core, meta, networking
 from orchestra.pb.faults_v1_pb2 import ProbeTarget
 
+# With more, a node would send each so few requests that a run of unlucky ones could look like an outage.
+PROBES_MAX: Final = 30
+
 
 class ProbePlan(NamedTuple):
     """Either what to probe, or why the application's ready pods must be counted instead."""
 
     target: ProbeTarget | None
     why_not: str = ""
+
+
+def plan_probes(applications: Iterable[Application], inventory: Inventory, away: str) -> dict[str, ProbePlan]:
+    """Returns a plan for each application's key. Those with a pod on the node `away` get the first probes."""
+    plans = {}
+    probed = 0
+    for application in sorted(applications, key=lambda each: away not in each.nodes):
+        plan = plan_probe(application, inventory)
+        probed += plan.target is not None
+        if plan.target is not None and probed > PROBES_MAX:
+            plan = ProbePlan(None, f"at most {PROBES_MAX} Services are probed at once")
+        plans[application.key] = plan
+    return plans
 
 
 def plan_probe(application: Application, inventory: Inventory) -> ProbePlan:

@@ -9,6 +9,7 @@ from orchestra.base.errors import ApiError
 from orchestra.chaos.probe_plans import concatenate, is_answering
 from orchestra.chaos.survey import POLL_SECONDS, TRANSIENT, now, patiently
 from orchestra.client import Client
+from orchestra.objects.faults.probes import DURATION_MS_MAX
 from orchestra.objects.faults.traffic import Traffic
 from orchestra.pb.faults_v1_pb2 import Probe, ProbeTarget
 
@@ -52,9 +53,11 @@ class Prober:
 
     async def run_on(self, node: str, seconds: float) -> None:
         """Makes sure that this node sends the requests, for at least this long."""
-        if not self._targets or (node == self.node and now() + seconds < self._expires):
-            return
-        seconds += _SPARE_SECONDS
+        if self._targets and (node != self.node or now() + seconds > self._expires):
+            await self._start(node, seconds)
+
+    async def _start(self, node: str, seconds: float) -> None:
+        seconds = min(seconds + _SPARE_SECONDS, DURATION_MS_MAX / 1000)
         previous = self._probe
         self._probe = await patiently(lambda: self._client.faults.start_probe(node, self._targets, seconds))
         self._expires = now() + seconds
@@ -73,6 +76,8 @@ class Prober:
         try:
             if self._probe is not None:
                 await self._read(self._probe)
+                if now() > self._expires - _SPARE_SECONDS / 2:
+                    await self._start(self.node, _SPARE_SECONDS)
         except TRANSIENT:
             return False
         return True

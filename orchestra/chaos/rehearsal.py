@@ -9,7 +9,7 @@ from orchestra.base.errors import OrchestraError, PreconditionFailed, UsageError
 from orchestra.chaos import health, turns
 from orchestra.chaos.health import ClusterState
 from orchestra.chaos.injector import InjectedFault, Injector, PlannedFault
-from orchestra.chaos.probe_plans import commonest_error, describe_target, is_answering, plan_probe
+from orchestra.chaos.probe_plans import commonest_error, describe_target, is_answering, plan_probes
 from orchestra.chaos.prober import Prober
 from orchestra.chaos.survey import PATIENCE_SECONDS, POLL_SECONDS, now, patiently, poll_state, read_state
 from orchestra.chaos.turns import Downtime, PodOutages, RehearsalResult, Settings, Turn
@@ -151,7 +151,7 @@ class _NodeTurn:
         self._planned = planned
         self._node = planned.request.spec.node
         self._write = log
-        plans = {key: plan_probe(each, before.inventory) for key, each in before.running_applications.items()}
+        plans = plan_probes(before.running_applications.values(), before.inventory, self._node)
         self._targets = {key: plan.target for key, plan in plans.items() if plan.target is not None}
         # The applications that are measured by their ready pods, each with the reason.
         self._unprobed = {key: plan.why_not for key, plan in plans.items() if plan.target is None}

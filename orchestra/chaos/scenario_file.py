@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import BadRequest, UsageError
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.chaos.probe_plans import PROBES_MAX
 from orchestra.chaos.scenario import (
     FAULT_SECONDS_DEFAULT,
     RECOVERY_SECONDS_DEFAULT,
@@ -33,16 +34,15 @@ D = TypeVar("D")
 STEPS_MAX: Final = 10_000
 SEED_MAX: Final = 2**63 - 1
 _SECONDS_MAX: Final = 3600
-_PROBES_MAX: Final = 50
 _MISTAKES_SHOWN_MAX: Final = 20
 _LIMIT_KEYS: Final = ("longest-gap", "failed-requests")
 _ACTIONS: Final = (*KINDS, "wait", "repeat")
 # The keys of a fault besides its kind, `for` and `background`.
 _FAULT_KEYS: Final = {
     "power-off": ("spare-master",),
-    "partition": ("peers", "one-way", "reject"),
-    "delay": ("peers", "by"),
-    "loss": ("peers", "rate"),
+    "partition": ("peers", "one-way", "reject", "spare-master"),
+    "delay": ("peers", "by", "spare-master"),
+    "loss": ("peers", "rate", "spare-master"),
 }
 
 
@@ -95,8 +95,8 @@ class _Parser:
         probes = tuple(self._probe(each, limits) for each in self._value(root, "probes", _items, ()))
         if limits != Limits() and not probes:
             self.mistakes.append((expect.line, "expectations about requests need `probes`"))
-        if len(probes) > _PROBES_MAX:
-            self.mistakes.append((root.line_at(("probes",)), f"a scenario has at most {_PROBES_MAX} probes"))
+        if len(probes) > PROBES_MAX:
+            self.mistakes.append((root.line_at(("probes",)), f"a scenario has at most {PROBES_MAX} probes"))
         steps = self._steps(root)
         if count_steps(steps) > STEPS_MAX:
             message = f"with its repeats, the scenario has more than {STEPS_MAX} steps"

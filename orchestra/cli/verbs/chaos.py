@@ -20,6 +20,7 @@ _ALLOW_DATA_LOSS: Final = Flag(
 _PEERS: Final = Flag(
     "peers", "The nodes and masters at the other end. By default, all machines and all clients.", type="list"
 )
+_SPARE_MASTER: Final = Flag("spare-master", "Keep a master on the node's machine connected.", type="bool")
 _REHEARSAL: Final = Settings()
 
 
@@ -66,7 +67,7 @@ _FAULT_COMMANDS: Final = (
         # Take a node away for two minutes
         orchestra chaos power-off n2 --for=2m
         """,
-        Flag("spare-master", "Keep a master on the node's machine connected.", type="bool"),
+        _SPARE_MASTER,
     ),
     _fault_command(
         "partition",
@@ -76,6 +77,7 @@ _FAULT_COMMANDS: Final = (
         orchestra chaos partition n1 --peers=n2 --one-way=out
         """,
         _PEERS,
+        _SPARE_MASTER,
         Flag(
             "one-way",
             "Block only the packets to the target (in), or only those from it (out).",
@@ -91,6 +93,7 @@ _FAULT_COMMANDS: Final = (
         orchestra chaos delay n2 --by=300ms --for=1m
         """,
         _PEERS,
+        _SPARE_MASTER,
         Flag("by", "How much longer each packet takes.", type="duration", default=0.2),
     ),
     _fault_command(
@@ -101,6 +104,7 @@ _FAULT_COMMANDS: Final = (
         orchestra chaos loss n2 --rate=30% --peers=n3
         """,
         _PEERS,
+        _SPARE_MASTER,
         Flag("rate", "The percentage of packets to drop.", default="20%"),
     ),
 )

@@ -134,7 +134,7 @@ async def undo(session: Session) -> int:
             return
         undone.append(fault)
         if fault.state == Fault.FAILED:
-            error_lines.append(f"error: the {specs.describe(fault.spec)} has failed: {fault.message}")
+            error_lines.append(f"error: fault {fault.id} has failed: {fault.message}")
         elif not session.options.output:
             session.print_line(f"The {specs.describe(fault.spec)} has ended.")
 

@@ -17,6 +17,7 @@ from orchestra.chaos.survey import read_masters
 from orchestra.cli.session import Session
 from orchestra.client import Client
 from orchestra.client.contexts import load_config
+from orchestra.objects.faults.specs import DURATION_MS_MAX
 
 
 class Chaos(NamedTuple):
@@ -95,7 +96,7 @@ async def connect(session: Session) -> AsyncIterator[Chaos]:
 
 
 def check_durations(seconds_by_flag: Mapping[str, float]) -> None:
-    """Rejects durations that are not positive. Raises: UsageError."""
+    """Rejects durations that no fault can have. Raises: UsageError."""
     for flag, seconds in seconds_by_flag.items():
-        if seconds < 0.001:
-            raise UsageError(f"--{flag} must be at least 1ms")
+        if not 1 <= seconds * 1000 <= DURATION_MS_MAX:
+            raise UsageError(f"--{flag} must be from 1ms to 1h")
