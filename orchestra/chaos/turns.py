@@ -180,7 +180,7 @@ def _verdict(
 
 def _outage_text(turn: Turn, downtime: Downtime) -> str:
     if turn.lasted_until_return(downtime):
-        text = f"unavailable until node {turn.node} returned ({downtime.longest:.1f} s)"
+        text = f"unavailable until node {turn.node} returned ({downtime.longest:.1f} s in all)"
     else:
         text = f"unavailable for {downtime.longest:.1f} s without node {turn.node}"
     if downtime.is_excused:

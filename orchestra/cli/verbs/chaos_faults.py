@@ -69,10 +69,15 @@ async def inject(action: str, session: Session) -> int:
                 session.warn(f"Fault {fault_id}: {planned}. Ctrl-C ends it sooner.")
             await chaos.injector.wait_until_ended(injected)
             if not options.output:
-                session.print_line(f"The {injected} has ended.")
+                session.print_line(_end_text(injected.fault))
     if options.output:
         session.write(json_text(_fault_json(injected.fault)))
     return 0
+
+
+def _end_text(fault: Fault) -> str:
+    remark = f" ({fault.message})" if fault.message else ""
+    return f"The {specs.describe(fault.spec)} has ended{remark}."
 
 
 def _fault_json(fault: Fault) -> dict[str, object]:
@@ -136,7 +141,7 @@ async def undo(session: Session) -> int:
         if fault.state == Fault.FAILED:
             error_lines.append(f"error: fault {fault.id} has failed: {fault.message}")
         elif not session.options.output:
-            session.print_line(f"The {specs.describe(fault.spec)} has ended.")
+            session.print_line(_end_text(fault))
 
     await session.gather(map(undo_one, ids))
     if session.options.output:
