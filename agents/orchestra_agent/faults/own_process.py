@@ -69,5 +69,7 @@ def die(fault: str, lifeline: int, deadline: float) -> NoReturn:
     if user_ids.agent_namespace.user:
         environment[user_ids.HOST_UID_VARIABLE] = str(user_ids.agent_namespace.user)
     os.set_inheritable(lifeline, True)
+    # A master's loop monitor uses this timer, which would outlive its signal handler.
+    signal.setitimer(signal.ITIMER_PROF, 0)
     arguments = [fault, str(deadline), str(lifeline), sys.executable, *sys.orig_argv[1:]]
     os.execve(sys.executable, [sys.executable, "-I", "-S", waiter.__file__, *arguments], environment)

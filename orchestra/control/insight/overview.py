@@ -350,8 +350,12 @@ class _Viewer:
             if each.observation.state == pb.BAD and explained.isdisjoint(each.applications):
                 summary.bad_routes[each.subject.kind] += 1
         problems = [*self._problems(summary, explained), *map(self._route_problem, route_problems[:limit])]
+        problems.sort(key=lambda problem: problem.state != pb.BAD)
+        if self._sees_masters or kinds.NODE in self._listable:
+            # Injected faults come first, because they may explain all the rest.
+            problems[:0] = map(_problem_of_finding, self._publisher.fault_findings)
         summary.more_problems += len(route_problems[limit:]) + len(problems[limit:])
-        summary.problems.extend(sorted(problems, key=lambda problem: problem.state != pb.BAD)[:limit])
+        summary.problems.extend(problems[:limit])
         for problem in summary.problems:
             problem.id = problem.id or _default_id(problem)
         return summary
@@ -389,9 +393,6 @@ class _Viewer:
 
         publisher = self._publisher
         index = self._publisher.index
-        # These come first, because they may explain all others.
-        if self._sees_masters or kinds.NODE in self._listable:
-            yield from map(_problem_of_finding, publisher.fault_findings)
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)

@@ -184,8 +184,8 @@ class TestAsRoot:
     async def test_only_administrators_inject_and_the_audit_log_says_what(
         self, up: Up, client: Client
     ) -> None:
-        authorities = await client.security.authorities()
-        token = (await client.security.create_user("ann")).token
+        authorities = await client.authorities()
+        token = (await client.create_user("ann")).token
         await up.orchestra("create", "clusterrolebinding", "ann", "--clusterrole=edit", "--user=ann")
         await up.orchestra("create", "rolebinding", "ann", "--clusterrole=admin", "--user=ann")
         async with (
