@@ -55,7 +55,7 @@ class Keeper:
     @classmethod
     async def start(cls, settings: Settings) -> "Keeper":
         descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
-        with Path(settings.folder, "keeper.log").open("ab") as log:
+        with Path(settings.folder, "keeper.log").open("ab") as log:  # noqa: ASYNC230
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],

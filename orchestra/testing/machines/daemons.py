@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import socket
+import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
@@ -95,8 +96,8 @@ class Daemons(LocalCluster):
     async def bootstrap(self) -> Credentials:
         """Waits for the masters, lets the agents join, and returns an administrator. Raises: ClusterError."""
         command = [sys.executable, "-P", "-m", "orchestra.testing.machines.bootstrap", self.servers["m1"]]
-        with tempfile.TemporaryFile(dir=self.data_dir) as output, Path(os.devnull).open("rb") as nothing:
-            process = await self.machines["m1"].launch(command, os.environ, nothing.fileno(), output)
+        with tempfile.TemporaryFile(dir=self.data_dir) as output:
+            process = await self.machines["m1"].launch(command, os.environ, subprocess.DEVNULL, output)
             code = await process.wait()
             output.seek(0)
             text = output.read().decode(errors="replace")
