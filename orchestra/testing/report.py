@@ -67,7 +67,7 @@ async def _weaknesses(client: Client) -> list[str]:
 
 async def _problems(client: Client, run: Run) -> list[str]:
     problems = (await client.summary()).problems
-    lines = [f"{each.text} {each.remedy}".strip() for each in problems]
+    lines = [f"{each.id}: {each.text} {each.remedy}".strip() for each in problems]
     subjects = [each.subject for each in problems if each.subject.namespace][:_CAUSES_MAX]
     for subject in subjects:
         name = f"{subject.kind.lower()}/{subject.name}"

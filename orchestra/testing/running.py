@@ -21,9 +21,10 @@ from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.hosts.local.addresses import MASTERS_MAX
 from orchestra.images.cache.mirror import registries_file
 from orchestra.objects.faults.specs import describe
-from orchestra.objects.kinds import NODE
+from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.network import NO_RANGE, POD_NETWORK
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import core
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import access, services
@@ -295,7 +296,9 @@ class RunningCluster:
     ) -> tuple[Ways, tuple[str, int]]:
         """Returns the ways to a Service's port, and a key that identifies that port."""
         service = await services.find_service(self.client, namespace, name)
-        chosen = services.choose_port(service, port)
+        selector = str(selector_from_map(service.spec.selector))
+        pods = (await self.client.list(POD, namespace, labels=selector, limit=1)).items
+        chosen = services.choose_port(service, pods, port)
         ways = await services.ways_to(
             self.client, service, chosen, lambda: self.faults.by_health(list(self.daemons.agents)),
             is_isolated=self.switch is not None,

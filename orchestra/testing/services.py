@@ -22,9 +22,22 @@ _SERVED_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.02
 
 
-def choose_port(service: core.Service, wanted: int | str | None) -> core.ServicePort:
-    """Returns the TCP port with this number or name, by default the first. Raises: ClusterError."""
+def choose_port(
+    service: core.Service, pods: Sequence[core.Pod], wanted: int | str | None
+) -> core.ServicePort:
+    """Returns the TCP port with this number or name, by default the first. Raises: ClusterError.
+
+    A headless Service without ports, such as that of a Compose service, leads to any port of its `pods`.
+    """
     ports = [each for each in service.spec.ports if each.protocol == "TCP"]
+    if service.spec.clusterIP == "None" and not service.spec.ports:
+        declared = (port for pod in pods for container in pod.spec.containers for port in container.ports)
+        names = {port.containerPort: port.name for port in declared if port.protocol == "TCP"}
+        for number, port_name in ({wanted: ""} if isinstance(wanted, int) else names).items():
+            ports.append(core.ServicePort(name=port_name, port=number))
+            ports[-1].targetPort.intVal = number
+        if not ports:
+            raise ClusterError(f"service/{service.metadata.name} declares no port: give the port's number")
     for port in ports:
         if wanted in (None, port.port, port.name):
             return port

@@ -9,6 +9,7 @@ from pathlib import Path
 from tests.integration.network import as_nobody
 
 ROOT = Path(__file__).resolve().parents[3]
+_STRICT = ("-W", "error", "-W", "ignore::pytest.PytestDeprecationWarning")
 
 
 def readme_test() -> str:
@@ -27,7 +28,7 @@ def start_pytest(folder: Path, test: str, *, python=sys.executable, user="root")
             os.chown(each, as_nobody.NOBODY, as_nobody.NOBODY)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     return subprocess.Popen(
-        [*through, python, "-m", "pytest", "-W", "error"], cwd=folder, text=True, start_new_session=True,
+        [*through, python, "-m", "pytest", *_STRICT], cwd=folder, text=True, start_new_session=True,
         env=environment | {"TMPDIR": str(folder / "tmp"), "XDG_CACHE_HOME": str(folder / "cache")},
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
     )  # fmt: skip

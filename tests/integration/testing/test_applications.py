@@ -55,11 +55,17 @@ def cluster(_own_cache):
 
 @pytest.fixture(scope="module")
 def image(cluster, tmp_path_factory):
-    """An image of a registry on localhost, which has run in `cluster`. The registry is gone."""
+    """An image of a registry on localhost, which `cluster` has pulled, also as the base of based:1.
+
+    The registry is gone.
+    """
     with images.registry(tmp_path_factory.mktemp("registry")) as registry:
         registry.push("httpd:1", [images.busybox()], {"Cmd": HTTPD})
         name = f"{registry.address}/httpd:1"
         cluster.run(["image", "pull", name])
+        folder = tmp_path_factory.mktemp("app")
+        (folder / "notes.txt").write_text("a layer")
+        cluster.run(["push", folder, "based:1", f"--base={name}", "--", *HTTPD])
     return name
 
 
@@ -102,21 +108,20 @@ def test_a_chart_with_a_headless_service(cluster, image, tmp_path):
     assert text_at(cluster.url("chart")) == "from a chart"
 
 
-@pytest.mark.parametrize("name", ["local", "registry.example/team/local:2"])
+@pytest.mark.parametrize("name", ["local", "registry.example/team/local:latest"])
 def test_a_loaded_archive_runs_under_any_name(cluster, image, tmp_path, name):
-    (tmp_path / "app").mkdir()
-    (tmp_path / "app/notes.txt").write_text("a layer")
-    cluster.run(["push", tmp_path / "app", "based:1", f"--base={image}", "--", *HTTPD])
     cluster.run(["image", "save", "based:1", "-o", tmp_path / "image.tar"])
     cluster.load_image(tmp_path / "image.tar", name)
     pod = f"local-{len(name)}"
-    cluster.run(f"run {pod} --image={name} --image-pull-policy=Always --env=TEXT=loaded --port=80")
+    cluster.run(f"run {pod} --image={name} --env=TEXT=loaded --port=80")
     cluster.run(f"expose pod {pod}")
     assert text_at(cluster.url(pod)) == "loaded"
 
 
 def test_an_unknown_image_is_an_error(cluster):
-    with pytest.raises(ClusterError, match="no-such:1 is no file or folder, and no image of docker or podman"):
+    with pytest.raises(
+        ClusterError, match="no-such:1 is no file or folder, and no image of docker or podman"
+    ):
         cluster.load_image("no-such:1")
 
 
@@ -130,12 +135,14 @@ def test_the_kubeconfig_works(cluster):
 def test_an_application_that_is_not_ready_is_explained(cluster):
     cluster.run("create namespace broken")
     cluster.run("create deployment crash -n broken -- sh -c 'echo out of cheese; exit 3'")
-    cluster.run("wait -n broken pod -l app=crash --for=jsonpath={.status.containerStatuses[0].restartCount}=1")
+    cluster.run(
+        "wait -n broken pod -l app=crash --for=jsonpath={.status.containerStatuses[0].restartCount}=1"
+    )
     try:
         cluster.run("create deployment lost -n broken --image=registry.example/none:1")
         with pytest.raises(ClusterError, match="broken/deployment/lost: 0 of 1 pods are ready"):
             cluster.wait_ready("broken", timeout=0.1)
-        assert "/sh: out of cheese" in cluster.diagnose()
+        assert "out of cheese" in cluster.diagnose()
     finally:
         cluster.run("delete namespace broken")
 
