@@ -24,7 +24,7 @@ def interval_for(targets: int) -> float:
 
 
 def validate(request: pb.StartProbeRequest) -> None:
-    """Raises: BadRequest."""
+    """Checks what needs no look at the cluster. Raises: BadRequest."""
     if not request.node:
         raise BadRequest("a probe needs a node that sends its requests")
     if not 0 < len(request.targets) <= TARGETS_MAX:

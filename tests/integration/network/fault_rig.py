@@ -2,7 +2,7 @@
 
 pod -- machine -- peer (with its pod's address, reached directly, and another behind VXLAN)
           |
-       outsider
+       outsider, and another behind a device that is named like the mesh's
 """
 
 import contextlib
@@ -59,8 +59,8 @@ class Rig:
     OWN_PODS = networks("10.244.1.0/24", "fd00:244:1::/64")
 
     def __init__(self, stack: contextlib.ExitStack) -> None:
-        machine, peer, outsider, pod = (netns.create() for _ in range(4))
-        for each in (machine, peer, outsider, pod):
+        machine, peer, outsider, in_mesh, pod = (netns.create() for _ in range(5))
+        for each in (machine, peer, outsider, in_mesh, pod):
             stack.callback(os.close, each)
             run(each, "ip", "link", "set", "lo", "up")
             with netns.entered(each), open("/proc/sys/net/ipv6/conf/default/accept_dad", "w") as file:
@@ -68,6 +68,7 @@ class Rig:
         self.namespace = machine
         self._link(peer, "to-peer", "10.0.1.", "fd00:1::")
         self._link(outsider, "to-outsider", "10.0.2.", "fd00:2::")
+        self._link(in_mesh, "orchw0", "10.0.3.", "fd00:3::")
         self._link(pod, "orchp0", "10.244.1.", "fd00:244:1::")
         with netns.entered(machine):
             for setting in ("ipv4/ip_forward", "ipv6/conf/all/forwarding"):
@@ -107,6 +108,7 @@ class Rig:
         self.peer_pod6 = End(peer, "fd00:244:2::2")
         self.tunnelled_pod = End(peer, "10.244.3.2")
         self.outsider = End(outsider, "10.0.2.2")
+        self.in_mesh = End(in_mesh, "10.0.3.2")
         self._faults = 0
         # Address resolution is done before any test counts packets.
         for sender, receiver in (*self.to_peers, (self.pod, self.outsider)):

@@ -107,6 +107,8 @@ def test_everyone_adds_pods_and_own_ports_but_no_other_programs(rig: Rig) -> Non
         assert_dropped(fault, rig.outsider, rig.pod)
         assert_dropped(fault, rig.pod, rig.outsider)
         assert_dropped(fault, rig.outsider, rig.machine, port=7000)
+        assert_dropped(fault, rig.in_mesh, rig.machine)
+        assert_dropped(fault, rig.machine, rig.in_mesh)
         assert_arrives(rig.outsider, rig.machine, port=7001)
         assert_arrives(rig.machine, rig.outsider, port=7000)
         assert_arrives(rig.pod, rig.machine, port=7000)

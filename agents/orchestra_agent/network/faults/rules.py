@@ -21,7 +21,7 @@ from orchestra.linux.ip import IpNetwork
 from orchestra.objects.faults.specs import NETWORK_KINDS
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VXLAN_PORT
+from orchestra_agent.network.addressing.layout import MESH_DEVICE_PREFIX, POD_DEVICE_PREFIX, VXLAN_PORT
 from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 ACTIVE_SET: Final = "active"
@@ -42,8 +42,9 @@ class Scope:
     peers: Sequence[IpNetwork]
     # This side. Empty means every address of, or behind, this network namespace.
     own: Sequence[IpNetwork] = ()
-    # Adds all traffic between `own_pods` or `own_ports` and anything outside. If `own` or `peers` has a
-    # loopback address, several nodes share the namespace, and all that is not `own` is outside.
+    # Adds all traffic between `own_pods` or `own_ports` and anything outside, and without `own` all traffic
+    # in the mesh. If `own` or `peers` has a loopback address, several nodes share the namespace, and all that
+    # is not `own` is outside.
     everyone: bool = False
     # With `everyone`: this node's pod CIDRs.
     own_pods: Sequence[IpNetwork] = ()
@@ -237,12 +238,15 @@ def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
     near, far = ("s", "d") if is_outbound else ("d", "s")
     # In this hook, the packet's far end is a socket of this namespace, and in that one its near end.
     far_socket_hook, near_socket_hook = ("input", "output") if is_outbound else ("output", "input")
+    far_device = "oifname" if is_outbound else "iifname"
     leaves_machine = ""
     if not _is_shared(scope):
         if hook == far_socket_hook:
             return
         if not scope.own:
-            leaves_machine = f"{'oifname' if is_outbound else 'iifname'} != {_POD_DEVICES}"
+            leaves_machine = f"{far_device} != {_POD_DEVICES}"
+            if scope.everyone:
+                yield f'{far_device} "{MESH_DEVICE_PREFIX}*"'
     for version in (4, 6):
         ip = family_keyword(version)
         is_own = f"{ip} {near}addr @own{version}" if scope.own else ""
