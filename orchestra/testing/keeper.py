@@ -105,7 +105,8 @@ async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
     """Kills a cluster's processes, and removes its cgroups and folder. Raises: OrchestraError, OSError."""
     from orchestra.hosts.local.temporary import remove_temporary
     from orchestra_agent.daemon.cleanup import stop_leftovers
-    from orchestra_agent.runtime.launcher import clear_leftovers
+    from orchestra_agent.runtime.launcher import SpawnerFiles
+    from orchestra_agent.runtime.spawner.linux import process_tags
 
     deadline = time.monotonic() + _KILL_SECONDS
     while pids := _marked_processes(folder):
@@ -115,10 +116,13 @@ async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         await asyncio.sleep(0.005)
-    for node in folder.glob("n*/"):
-        # This kills at once, and also what is frozen. `stop_leftovers` would wait for the pods to end.
-        clear_leftovers(node)
-        await stop_leftovers(node)
+    nodes = [each for each in folder.glob("n*/") if SpawnerFiles(each).tag.exists()]
+    for node in nodes:
+        # A rootless spawner hides its environment. `stop_leftovers` would wait for it, even if it is frozen.
+        tag = SpawnerFiles(node).node_tag()
+        for pid in process_tags.spawners(tag):
+            process_tags.kill(pid, tag)
+    await asyncio.gather(*map(stop_leftovers, nodes))
     if not keeps_folder:
         remove_temporary(folder, keeps_volumes=False)
 
