@@ -7,8 +7,8 @@ import asyncio
 from dataclasses import dataclass
 from typing import Final, Self
 
-from orchestra.aio.rpc.contract import CallError
-from orchestra.base.errors import ApiError, Unavailable
+from orchestra.aio.rpc.contract import Call, CallError
+from orchestra.base.errors import ApiError, Unavailable, UsageError
 from orchestra.client.connection import Connection
 from orchestra.client.streams import Stream
 from orchestra.pb import streams_v1_pb2 as streams
@@ -91,10 +91,14 @@ class Exchange(Stream):
             else:
                 return
 
+    def _open_call(self) -> Call:
+        if self._call is None:
+            raise UsageError("the stream is not open: use it in a `with` block, or `async with` for a Client")
+        return self._call
+
     async def _read(self) -> object:
-        assert self._call is not None
         try:
-            return await self._call.read()
+            return await self._open_call().read()
         except CallError as error:
             raise _Failed(self._connection.api_error(error), unsent=not error.sent) from None
 
@@ -136,9 +140,8 @@ class Exchange(Stream):
         await self._write(streams.StreamInput(size=streams.TerminalSize(rows=rows, columns=columns)))
 
     async def _write(self, message: streams.StreamInput) -> None:
-        assert self._call is not None
         try:
-            await self._call.write(message)
+            await self._open_call().write(message)
         except CallError:
             # The call has ended; reading raises the error.
             pass

@@ -47,6 +47,11 @@ class Stream:
         self._call = call
         self._loop = asyncio.get_running_loop()
 
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the client has been closed since the stream began."""
+        return self._endpoint is not None and self._connection.closed
+
     def close(self) -> None:
         """Ends the stream, and any iteration that is waiting for data. Safe to call twice."""
         self._closed = True

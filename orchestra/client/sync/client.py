@@ -8,14 +8,14 @@ from orchestra.client.client import Client
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, OpenChannel
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.sync.loop_thread import LoopThread, current_loop_thread
-from orchestra.client.sync.streams import SyncExchange, SyncLogStream, SyncPortForward, SyncWatch
-from orchestra.client.sync.wrapping import Wrapper, blocking, iterating, read_in_thread, returning
-from orchestra.objects.kinds import Kind, ObjectOrAnyT
+from orchestra.client.sync.objects import SyncObjectCalls
+from orchestra.client.sync.streams import SyncExchange, SyncLogStream, SyncPortForward
+from orchestra.client.sync.wrapping import blocking, iterating, read_in_thread, returning
 from orchestra.pb.backups_v1_pb2 import ResticOutput, VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 if TYPE_CHECKING:
-    from orchestra.client.sync.services import SyncBackupLedgerCalls, SyncVpnCalls
+    from orchestra.client.sync.services import SyncBackupLedgerCalls, SyncFaultCalls, SyncVpnCalls
 
 
 class _GrpcioClient(Client):
@@ -39,7 +39,7 @@ class _ClientPerProcess:
         return self._clients.get(process) or self._clients.setdefault(process, self._create())
 
 
-class SyncClient(Wrapper[Client]):
+class SyncClient(SyncObjectCalls):
     """A `Client` for programs without asyncio. It has the same arguments, methods, retries and errors.
 
         with SyncClient("a:7070,b:7070") as client:
@@ -101,6 +101,13 @@ class SyncClient(Wrapper[Client]):
         return SyncBackupLedgerCalls(lambda: self._wrapped().backups)
 
     @property
+    def faults(self) -> "SyncFaultCalls":
+        """The calls that inject faults and probe Services."""
+        from orchestra.client.sync.services import SyncFaultCalls
+
+        return SyncFaultCalls(lambda: self._wrapped().faults)
+
+    @property
     def vpn(self) -> "SyncVpnCalls":
         """The calls that manage the VPN for laptops and phones."""
         from orchestra.client.sync.services import SyncVpnCalls
@@ -110,23 +117,6 @@ class SyncClient(Wrapper[Client]):
     def now_ns(self) -> int:
         """The wall time of the master that answered last, in nanoseconds since the Unix epoch."""
         return self._wrapped().now_ns()
-
-    def watch(
-        self,
-        kind: Kind[ObjectOrAnyT] | str,
-        namespace: str = "",
-        *,
-        labels: str = "",
-        fields: str = "",
-        revision: int | None = None,
-        bookmarks: bool = False,
-    ) -> SyncWatch[ObjectOrAnyT]:
-        """Yields every change: `for event in client.watch("pods", "default")`. See `Client.watch`."""
-        return SyncWatch(
-            self._wrapped().watch(
-                kind, namespace, labels=labels, fields=fields, revision=revision, bookmarks=bookmarks
-            )
-        )
 
     def put_volume(self, volume: str, snapshot: str, chunks: Iterable[bytes]) -> None:
         """Uploads a volume's contents from a backup. See `Client.put_volume`."""
@@ -149,10 +139,6 @@ class SyncClient(Wrapper[Client]):
         return iterating(Client.run_restic_for)(self, target, read_in_thread(chunks))
 
     # client.py
-    get = blocking(Client.get)
-    list = blocking(Client.list)
-    patch = blocking(Client.patch)
-    delete = blocking(Client.delete)
     delete_collection = blocking(Client.delete_collection)
     get_scale = blocking(Client.get_scale)
     update_scale = blocking(Client.update_scale)
@@ -237,12 +223,6 @@ class SyncClient(Wrapper[Client]):
     pod_usage = blocking(Client.pod_usage)
     route_traffic = blocking(Client.route_traffic)
     access_log = blocking(Client.access_log)
-
-    # calls/writes.py
-    create = blocking(Client.create)
-    update = blocking(Client.update)
-    apply = blocking(Client.apply)
-    server_apply = blocking(Client.server_apply)
 
     # calls/kinds.py
     kinds = blocking(Client.kinds)

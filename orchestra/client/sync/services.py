@@ -1,6 +1,7 @@
-"""The blocking forms of `Client.backups` and `Client.vpn`, imported at the first use of either."""
+"""The blocking forms of `Client.backups`, `Client.faults` and `Client.vpn`, imported at first use."""
 
 from orchestra.client.calls.backup_ledger import BackupLedgerCalls
+from orchestra.client.calls.faults import FaultCalls
 from orchestra.client.calls.vpn import VpnCalls
 from orchestra.client.sync.wrapping import Wrapper, blocking
 
@@ -21,3 +22,13 @@ class SyncVpnCalls(Wrapper[VpnCalls]):
     remove = blocking(VpnCalls.remove)
     renew = blocking(VpnCalls.renew)
     set_gateway = blocking(VpnCalls.set_gateway)
+
+
+class SyncFaultCalls(Wrapper[FaultCalls]):
+    """Injects faults into a running cluster, as an administrator. Every method may raise ApiError."""
+
+    inject = blocking(FaultCalls.inject)
+    list = blocking(FaultCalls.list)
+    read_probe = blocking(FaultCalls.read_probe)
+    start_probe = blocking(FaultCalls.start_probe)
+    undo = blocking(FaultCalls.undo)

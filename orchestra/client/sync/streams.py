@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import Generic, Self, TypeVar
 
-from orchestra.base.errors import ApiError
+from orchestra.base.errors import ApiError, Unavailable, UsageError
 from orchestra.client.exchange import Exchange, Output
 from orchestra.client.forward import PortForward
 from orchestra.client.streams import LogStream, Stream, Watch
@@ -48,9 +48,18 @@ class _SyncStream(_SyncContext[Stream_co]):
 
     def _next(self, items: AsyncIterator[T]) -> T:
         try:
-            return self._owner.run(partial(anext, items))
+            return self._owner.run(items.__anext__)
         except StopAsyncIteration:
             raise StopIteration from None
+
+    def _next_until_client_closes(self, items: AsyncIterator[T]) -> T:
+        """Like `_next`. Closing the client is how a program stops a reading thread, so that is no error."""
+        try:
+            return self._next(items)
+        except (Unavailable, UsageError):
+            if self._wrapped().is_cut_off:
+                raise StopIteration from None
+            raise
 
 
 class SyncWatch(_SyncStream[Watch[ObjectT_co]], Generic[ObjectT_co]):
@@ -66,7 +75,7 @@ class SyncWatch(_SyncStream[Watch[ObjectT_co]], Generic[ObjectT_co]):
         return self._wrapped().revision
 
     def __next__(self) -> WatchEvent[ObjectT_co]:
-        return self._next(self._wrapped())
+        return self._next_until_client_closes(self._wrapped())
 
 
 class SyncLogStream(_SyncStream[LogStream]):
@@ -77,7 +86,7 @@ class SyncLogStream(_SyncStream[LogStream]):
     """
 
     def __next__(self) -> bytes:
-        return self._next(self._wrapped())
+        return self._next_until_client_closes(self._wrapped())
 
 
 class SyncExchange(_SyncStream[Exchange]):

@@ -25,6 +25,9 @@ class Wrapper(Generic[Wrapped_co]):
     def _loop_thread(self) -> LoopThread:
         return current_loop_thread()
 
+    def _run(self, call: Callable[[Wrapped_co], Awaitable[T]]) -> T:
+        return self._loop_thread().run(partial(call, self._wrapped()))
+
 
 def blocking(
     method: Callable[Concatenate[Wrapped, P], Awaitable[T]],
@@ -33,7 +36,7 @@ def blocking(
 
     @wraps(method)
     def call(self: Wrapper[Wrapped], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return self._loop_thread().run(partial(method, self._wrapped(), *args, **kwargs))
+        return self._run(lambda wrapped: method(wrapped, *args, **kwargs))
 
     return call
 
@@ -67,7 +70,7 @@ def _iterate(loop_thread: LoopThread, items: AsyncGenerator[T, None]) -> Generat
     while True:
         try:
             # If this raises, the generator has ended, or is being cancelled.
-            item = loop_thread.run(partial(anext, items))
+            item = loop_thread.run(items.__anext__)
         except StopAsyncIteration:
             return
         try:
