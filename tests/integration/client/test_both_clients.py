@@ -39,7 +39,7 @@ print("ready", flush=True)
 server.serve_forever()
 """
 # The members that are not awaited with Client either.
-PLAIN = ("attach", "backups", "connect", "exec", "logs", "port_forward", "snapshot", "vpn", "watch")
+PLAIN = ("attach", "backups", "connect", "exec", "faults", "logs", "port_forward", "snapshot", "vpn", "watch")
 
 
 class Awaited:
@@ -219,9 +219,10 @@ async def test_ports(client: Any, flavor: str) -> None:
     assert (await request("pods", "default", "web:80", "/proxied")).body == b"/proxied"
 
 
-async def test_backups_and_the_vpn(client: Any, flavor: str) -> None:
+async def test_backups_faults_and_the_vpn(client: Any, flavor: str) -> None:
     assert sum([len(data) async for data in client.snapshot()]) > 1000
     assert await client.backups.report() is not None
+    assert not await client.faults.list()
     assert not (await client.vpn.list()).clients
 
     async def chunks() -> AsyncIterator[bytes]:

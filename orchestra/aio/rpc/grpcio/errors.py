@@ -56,11 +56,16 @@ _CAUSES: Final = (
 )
 
 
-def call_error(error: grpc.aio.AioRpcError | grpc.Call) -> CallError:
-    """Returns the CallError for a call that has ended."""
-    code = CODES[error.code()]
-    details = error.details() or ""
-    trailing = metadata_of(error.trailing_metadata())
+def call_error(error: grpc.aio.AioRpcError) -> CallError:
+    """Returns the CallError for a failed call."""
+    return status_of(error, metadata_of(error.initial_metadata()))
+
+
+def status_of(ended: grpc.aio.AioRpcError | grpc.Call, initial_metadata: Metadata = ()) -> CallError:
+    """Returns the status of a call that has ended, which may be OK."""
+    code = CODES[ended.code()]
+    details = ended.details() or ""
+    trailing = metadata_of(ended.trailing_metadata())
     sent = True
     if code is Code.INTERNAL and details == _INTERRUPTED:
         code = Code.UNAVAILABLE
@@ -69,13 +74,7 @@ def call_error(error: grpc.aio.AioRpcError | grpc.Call) -> CallError:
         # An error with trailing metadata comes from a server. This one has none, and so may be grpcio's own.
         sent = not details.lower().startswith(_UNSENT)
         details = plain_cause(details)
-    return CallError(
-        code,
-        details,
-        initial_metadata=metadata_of(error.initial_metadata()),
-        trailing_metadata=trailing,
-        sent=sent,
-    )
+    return CallError(code, details, initial_metadata=initial_metadata, trailing_metadata=trailing, sent=sent)
 
 
 def plain_cause(message: str) -> str:

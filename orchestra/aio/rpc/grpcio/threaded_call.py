@@ -15,7 +15,7 @@ import grpc
 
 from orchestra.aio.rpc.contract import EOF, CallError, Code, Metadata
 from orchestra.aio.rpc.daemon_thread import DaemonThread
-from orchestra.aio.rpc.grpcio.errors import call_error, metadata_of
+from orchestra.aio.rpc.grpcio.errors import metadata_of, status_of
 
 T = TypeVar("T")
 
@@ -52,8 +52,9 @@ class ThreadedCall:
             # grpcio refuses metadata with illegal characters.
             self._end(CallError(Code.INVALID_ARGUMENT, str(error)))
         else:
+            # The status lacks the response's headers: the thread of this callback may deliver them later.
             self._call.add_done_callback(
-                lambda call: self._loop.call_soon_threadsafe(self._end, call_error(call))
+                lambda call: self._loop.call_soon_threadsafe(self._end, status_of(call))
             )
 
     def _end(self, status: CallError) -> None:
