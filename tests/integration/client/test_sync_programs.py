@@ -1,0 +1,154 @@
+"""`SyncClient` in whole programs, which fork, start threads, are interrupted, and exit without closing it."""
+
+import asyncio
+import os
+import sys
+from collections.abc import AsyncIterator
+
+import pytest
+import pytest_asyncio
+
+from tests.integration.access.secure_master import secure_master
+from tests.waiting import DEADLINE_SECONDS
+
+pytestmark = pytest.mark.asyncio(loop_scope="module")
+
+PRELUDE = f"""
+import asyncio, os, signal, sys, threading
+from concurrent.futures import ThreadPoolExecutor
+from orchestra.base.errors import Unavailable, UsageError
+from orchestra.client import Client, Credentials, SyncClient
+
+client = SyncClient(sys.argv[1], deadline_seconds={DEADLINE_SECONDS})
+
+def create(name):
+    metadata = {{"name": name, "namespace": "default", "labels": {{"test": sys.argv[2]}}}}
+    return client.create({{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}})
+
+def open_watch():
+    watch = client.watch("configmaps", labels=f"test={{sys.argv[2]}}", bookmarks=True)
+    next(watch)
+    return watch
+
+def next_name(watch):
+    return next(event.obj.metadata.name for event in watch if event.obj)
+
+def error_of(function):
+    try:
+        function()
+    except (Unavailable, UsageError) as error:
+        return str(error)
+"""
+PROGRAMS = {
+    "fork": """
+def in_child(function):
+    if not (pid := os.fork()):
+        function()
+        sys.exit()
+    assert os.waitpid(pid, 0)[1] == 0
+
+vpn = client.vpn
+in_child(client.version)
+client.version()
+in_child(lambda: (vpn.list(), in_child(client.version), client.version()))
+watch = open_watch()
+
+def beside_a_watch():
+    assert "has forked" in error_of(lambda: next(watch))
+    create("from-child")
+    assert next_name(client.watch("configmaps", labels="test=fork")) == "from-child"
+    watch.close()
+    client.close()
+
+in_child(beside_a_watch)
+create("from-parent")
+assert [next_name(watch), next_name(watch)] == ["from-child", "from-parent"]
+""",
+    "threads": """
+watch = open_watch()
+names = [f"c{number}" for number in range(40)]
+with ThreadPoolExecutor(8) as pool:
+    assert [each.metadata.name for each in pool.map(create, names)] == names
+    assert {next_name(watch) for _ in names} == set(names)
+    for close in (lambda watch: watch.close(), lambda watch: client.close()):
+        watch = open_watch()
+        reading = pool.submit(list, watch)
+        close(watch)
+        reading.result()
+""",
+    "interrupt": """
+signal.signal(signal.SIGINT, signal.default_int_handler)
+watch = open_watch()
+try:
+    threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)).start()
+    next_name(watch)
+except KeyboardInterrupt:
+    create("afterwards")
+assert next_name(watch) == "afterwards"
+""",
+    "in-an-event-loop": """
+async def main():
+    client.version()
+
+asyncio.run(main())
+asyncio.run(main())
+""",
+    "exit": """
+def events():
+    with open_watch() as watch:
+        yield watch
+
+suspended = events()
+next(suspended)
+threading.Thread(target=list, args=(open_watch(),), daemon=True).start()
+# This thread's first call comes after the main thread has ended.
+threading.Thread(target=lambda: (threading.main_thread().join(), SyncClient(sys.argv[1]).version())).start()
+""",
+    "call-in-a-callback": """
+errors = []
+client = SyncClient(sys.argv[1], on_warning=lambda _: errors.append(error_of(client.version)))
+spec = {"containers": [{"name": "c", "image": "c", "env": [{"name": "A"}, {"name": "A"}]}]}
+client.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"}, "spec": spec})
+assert "cannot make calls" in errors[0]
+""",
+    "failed-handshake": """
+from orchestra.security.pki.certificates import reproducible_authority
+from orchestra.security.pki.keys import new_key
+
+client = SyncClient(sys.argv[1], credentials=Credentials(reproducible_authority(new_key())), retry_seconds=0)
+assert "not trusted" in error_of(client.version)
+assert "GRPC_VERBOSITY" not in os.environ
+""",
+    "second-asyncio-run": """
+client = Client(sys.argv[1])
+asyncio.run(client.version())
+assert "SyncClient" in error_of(lambda: asyncio.run(client.version()))
+asyncio.run(client.close())
+""",
+}
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def address(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
+    async with secure_master(tmp_path_factory.mktemp("master")) as master:
+        yield master.address
+
+
+@pytest.mark.parametrize("name", PROGRAMS)
+async def test_the_program_ends_well_and_prints_nothing(address: str, name: str) -> None:
+    environment = {key: value for key, value in os.environ.items() if not key.startswith("GRPC_")}
+    # Python warns of every fork in a program with threads.
+    python = (sys.executable, "-W", "ignore::DeprecationWarning")
+    program = await asyncio.create_subprocess_exec(
+        *(*python, "-c", PRELUDE + PROGRAMS[name], address, name),
+        env=environment,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+    )
+    try:
+        async with asyncio.timeout(DEADLINE_SECONDS):
+            output, _ = await program.communicate()
+    finally:
+        if program.returncode is None:
+            program.kill()
+    assert (output.decode(), program.returncode) == ("", 0)
