@@ -4,6 +4,7 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
+from orchestra.aio.rpc.grpcio.process_state import initialize_grpc
 from orchestra.client.client import Client
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, OpenChannel
 from orchestra.client.credentials import Credentials, find_credentials, find_server
@@ -22,9 +23,10 @@ class _GrpcioClient(Client):
     """A Client whose channels use grpcio's synchronous API."""
 
     def _channel_opener(self) -> OpenChannel:
-        from orchestra.aio.rpc.grpcio.threaded_channel import ThreadedChannel
+        initialize_grpc()
+        from orchestra.aio.rpc.grpcio.threaded_channel import open_threaded_channel
 
-        return ThreadedChannel
+        return open_threaded_channel
 
 
 class _ClientPerProcess:

@@ -5,6 +5,7 @@ import os
 import signal
 from collections.abc import AsyncIterator, Callable
 from functools import partial
+from ipaddress import IPv4Address
 from typing import Any, Self
 
 import pytest
@@ -235,10 +236,12 @@ async def test_backups_faults_and_the_vpn(client: Any, flavor: str) -> None:
 async def test_warnings(cluster: LocalCluster, connect: Any) -> None:
     warnings: list[str] = []
     pod = core.Pod(metadata={"name": "warned", "namespace": "default"})
-    pod.spec.containers.add(name="c", image="c", env=[{"name": "TWICE"}, {"name": "TWICE"}])
+    pod.spec.containers.add(name="c", image="c")
+    labels = {"pod-security.kubernetes.io/warn": "restricted"}
     async with connect(cluster.server, on_warning=warnings.append) as client:
-        await client.create(pod, dry_run=True)
-    assert "TWICE" in "".join(warnings)
+        await client.patch("namespaces", "", "default", {"metadata": {"labels": labels}})
+        await until(lambda: client.create(pod, dry_run=True), lambda _: warnings)
+    assert "PodSecurity" in "".join(warnings)
 
 
 async def test_credentials(cluster: LocalCluster, client: Any, connect: Any, flavor: str) -> None:
@@ -279,9 +282,9 @@ async def test_a_user_who_has_the_clusters_name_cannot_pose_as_a_master(connect:
 
 async def test_addresses(cluster: LocalCluster, connect: Any) -> None:
     nobody = f"127.0.0.1:{free_port()}"
-    port = cluster.servers["m1"].rpartition(":")[2]
-    # Only the system's resolver takes 127.1, as only it knows mDNS names.
-    for target in (f"localhost:{port}", f"127.1:{port}", f"{nobody},127.0.0.1:{port}"):
+    host, _, port = cluster.servers["m1"].rpartition(":")
+    # Only the system's resolver takes an address as one number, as only it knows mDNS names.
+    for target in (f"{int(IPv4Address(host))}:{port}", f"{nobody},{host}:{port}"):
         async with connect(target) as client:
             assert len(await client.list("nodes")) == 1
     for target, message in (

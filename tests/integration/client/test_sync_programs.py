@@ -47,16 +47,23 @@ def in_child(function):
         sys.exit()
     assert os.waitpid(pid, 0)[1] == 0
 
+def after_calls():
+    vpn.list()
+    in_child(client.version)
+    client.version()
+    assert "orchestra.aio.rpc.http2.channel" not in sys.modules
+
 vpn = client.vpn
 in_child(client.version)
 client.version()
-in_child(lambda: (vpn.list(), in_child(client.version), client.version()))
+in_child(after_calls)
 watch = open_watch()
 
 def beside_a_watch():
     assert "has forked" in error_of(lambda: next(watch))
     create("from-child")
     assert next_name(client.watch("configmaps", labels="test=fork")) == "from-child"
+    assert "orchestra.aio.rpc.http2.channel" in sys.modules
     watch.close()
     client.close()
 
@@ -105,10 +112,15 @@ threading.Thread(target=list, args=(open_watch(),), daemon=True).start()
 threading.Thread(target=lambda: (threading.main_thread().join(), SyncClient(sys.argv[1]).version())).start()
 """,
     "call-in-a-callback": """
+from tests.waiting import until_blocking
+
 errors = []
 client = SyncClient(sys.argv[1], on_warning=lambda _: errors.append(error_of(client.version)))
-spec = {"containers": [{"name": "c", "image": "c", "env": [{"name": "A"}, {"name": "A"}]}]}
-client.create({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"}, "spec": spec})
+labels = {"pod-security.kubernetes.io/warn": "restricted"}
+client.patch("namespaces", "", "default", {"metadata": {"labels": labels}})
+metadata = {"name": "p", "namespace": "default"}
+pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [{"name": "c", "image": "c"}]}}
+until_blocking(lambda: client.create(pod, dry_run=True), lambda _: errors)
 assert "cannot make calls" in errors[0]
 """,
     "failed-handshake": """

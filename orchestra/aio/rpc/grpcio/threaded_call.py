@@ -6,6 +6,7 @@ loop.
 """
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
 from functools import partial
 from queue import SimpleQueue
@@ -16,6 +17,7 @@ import grpc
 from orchestra.aio.rpc.contract import EOF, CallError, Code, Metadata
 from orchestra.aio.rpc.daemon_thread import DaemonThread
 from orchestra.aio.rpc.grpcio.errors import metadata_of, status_of
+from orchestra.aio.rpc.grpcio.process_state import OPEN_CALLS
 
 T = TypeVar("T")
 
@@ -44,6 +46,7 @@ class ThreadedCall:
         self._beginning = self._loop.create_task(self._begin(begin, request))
 
     async def _begin(self, begin: Callable[[Any], Awaitable[Any]], request: Any) -> None:
+        OPEN_CALLS[self] = os.getpid()
         try:
             self._call = await begin(request)
         except CallError as error:
@@ -52,10 +55,15 @@ class ThreadedCall:
             # grpcio refuses metadata with illegal characters.
             self._end(CallError(Code.INVALID_ARGUMENT, str(error)))
         else:
-            # The status lacks the response's headers: the thread of this callback may deliver them later.
-            self._call.add_done_callback(
-                lambda call: self._loop.call_soon_threadsafe(self._end, status_of(call))
-            )
+            self._call.add_done_callback(lambda _: self._loop.call_soon_threadsafe(self._on_finished))
+        finally:
+            if self._call is None:
+                del OPEN_CALLS[self]
+
+    def _on_finished(self) -> None:
+        del OPEN_CALLS[self]
+        # The status lacks the response's headers, which grpcio may deliver later.
+        self._end(status_of(self._call))
 
     def _end(self, status: CallError) -> None:
         if not self._status.done():

@@ -1,48 +1,37 @@
 """Adapts a channel of grpcio's synchronous API to the interface `Channel` of `rpc.contract`.
 
 Unlike `grpc.aio`, whose poller thread belongs to the whole process and is missing after a fork, that API
-works in a forked child, provided that the child opens channels of its own.
+works in a forked child, if the child opens channels of its own and no call was open during the fork.
 """
 
 import asyncio
-import os
 import socket
 from collections.abc import Callable, Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final, Self
 
 import grpc
 
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.contract import CallError, Code, Metadata, Tls
+from orchestra.aio.rpc.contract import CallError, Channel, Code, Metadata, Tls
 from orchestra.aio.rpc.daemon_thread import DaemonThread
 from orchestra.aio.rpc.grpcio.arguments import channel_arguments
+from orchestra.aio.rpc.grpcio.process_state import was_forked_during_a_call
 from orchestra.aio.rpc.grpcio.threaded_call import ThreadedCall
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, Keepalive
 
 # Every server of ours answers this method at once, without credentials.
 _HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
-_VERBOSITY_VARIABLE: Final = "GRPC_VERBOSITY"
 
 
-@cache
-def _initialize_grpc() -> grpc.Channel:
-    """Initializes grpcio's C core without its informational log lines, unless GRPC_VERBOSITY is set.
+def open_threaded_channel(target: str, *, keepalive: Keepalive | None, tls: Tls | None) -> Channel:
+    """Returns a ThreadedChannel, or one of our own engine where a fork has left grpcio unusable."""
+    keepalive = keepalive or CLIENT_KEEPALIVE
+    if was_forked_during_a_call():
+        from orchestra.aio.rpc.http2.channel import Http2Channel
 
-    The core would print one at each failed TLS handshake, and at each fork during a call. It has no API for
-    its log level, and reads the variable once, so a program that has used gRPC before keeps its level.
-
-    The returned channel never connects. It keeps the core from shutting down when the last other channel is
-    freed, which may happen in any thread, and so in the middle of a fork.
-    """
-    is_unset = _VERBOSITY_VARIABLE not in os.environ
-    if is_unset:
-        os.environ[_VERBOSITY_VARIABLE] = "ERROR"
-    try:
-        return grpc.insecure_channel("ipv4:127.0.0.1:0")
-    finally:
-        if is_unset:
-            del os.environ[_VERBOSITY_VARIABLE]
+        return Http2Channel(target, keepalive=keepalive, request_bytes_max=REQUEST_BYTES_MAX, tls=tls)
+    return ThreadedChannel(target, keepalive=keepalive, tls=tls)
 
 
 class ThreadedChannel:
@@ -56,10 +45,9 @@ class ThreadedChannel:
     Raises: UsageError for certificates that cannot be used.
     """
 
-    def __init__(self, target: str, *, keepalive: Keepalive | None = None, tls: Tls | None = None) -> None:
-        _initialize_grpc()
+    def __init__(self, target: str, *, keepalive: Keepalive, tls: Tls | None = None) -> None:
         self._target = target
-        self._keepalive = keepalive or CLIENT_KEEPALIVE
+        self._keepalive = keepalive
         self._credentials = None if tls is None else _credentials_of(tls)
         self._options = channel_arguments(self._keepalive, REQUEST_BYTES_MAX)
         if tls is not None and tls.server_name:
