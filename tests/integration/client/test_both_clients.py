@@ -117,7 +117,7 @@ async def test_objects_and_their_errors(client: Any, flavor: str) -> None:
     created = await client.create(config_map(flavor, a="1"))
     assert await client.get(CONFIG_MAP, "default", flavor) == created
     assert (await client.patch("cm", "default", flavor, {"data": {"a": "2"}})).data == {"a": "2"}
-    assert flavor in [each.metadata.name for each in await client.list("configmaps")]
+    assert flavor in [each.metadata.name for each in await client.list("configmaps", timeout=1e12)]
     with pytest.raises(errors.AlreadyExists):
         await client.create(config_map(flavor))
     with pytest.raises(errors.Conflict):

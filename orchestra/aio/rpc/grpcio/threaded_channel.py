@@ -22,6 +22,8 @@ from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, Keepal
 
 # Every server of ours answers this method at once, without credentials.
 _HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
+# Three years. grpcio takes a deadline that overflows, such as infinity, for one in the past.
+_TIMEOUT_SECONDS_MAX: Final = 1e8
 
 
 def open_threaded_channel(target: str, *, keepalive: Keepalive | None, tls: Tls | None) -> Channel:
@@ -111,7 +113,7 @@ class ThreadedChannel:
         metadata: Metadata | None = None,
     ) -> ThreadedCall:
         now = asyncio.get_running_loop().time
-        deadline = None if timeout is None else now() + timeout
+        deadline = None if timeout is None else now() + min(timeout, _TIMEOUT_SECONDS_MAX)
 
         async def begin(requests: Any) -> Any:
             method = method_of(await self._open(deadline))
