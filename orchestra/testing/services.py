@@ -22,9 +22,22 @@ _SERVED_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.02
 
 
-def choose_port(service: core.Service, wanted: int | str | None) -> core.ServicePort:
-    """Returns the TCP port with this number or name, by default the first. Raises: ClusterError."""
+def choose_port(
+    service: core.Service, pods: Sequence[core.Pod], wanted: int | str | None
+) -> core.ServicePort:
+    """Returns the TCP port with this number or name, by default the first. Raises: ClusterError.
+
+    A headless Service without ports, such as that of a Compose service, leads to any port of its `pods`.
+    """
     ports = [each for each in service.spec.ports if each.protocol == "TCP"]
+    if service.spec.clusterIP == "None" and not service.spec.ports:
+        declared = (port for pod in pods for container in pod.spec.containers for port in container.ports)
+        names = {port.containerPort: port.name for port in declared if port.protocol == "TCP"}
+        for number, port_name in ({wanted: ""} if isinstance(wanted, int) else names).items():
+            ports.append(core.ServicePort(name=port_name, port=number))
+            ports[-1].targetPort.intVal = number
+        if not ports:
+            raise ClusterError(f"service/{service.metadata.name} declares no port: give the port's number")
     for port in ports:
         if wanted in (None, port.port, port.name):
             return port
@@ -57,7 +70,9 @@ async def find_service(client: Client, namespace: str, name: str) -> core.Servic
         return await client.get(SERVICE, namespace, name)
     except NotFound:
         names = ", ".join(each.metadata.name for each in (await client.list(SERVICE, namespace)).items)
-        raise ClusterError(f"the namespace {namespace} has no Service {name}, only: {names or 'none'}") from None
+        raise ClusterError(
+            f"the namespace {namespace} has no Service {name}, only: {names or 'none'}"
+        ) from None
 
 
 async def ways_to(
@@ -82,7 +97,9 @@ async def ways_to(
             service = await client.get(SERVICE, twin.metadata.namespace, twin.metadata.name)
         port = service.spec.ports[0]
     if is_isolated:
-        return lambda: [Way(each.name, each.open_socket, (service.spec.clusterIP, port.port)) for each in nodes()]
+        return lambda: [
+            Way(each.name, each.open_socket, (service.spec.clusterIP, port.port)) for each in nodes()
+        ]
     return lambda: [Way(each.name, socket.socket, (each.address, port.nodePort)) for each in nodes()]
 
 
@@ -92,11 +109,16 @@ async def wait_until_served(name: str, ways: Ways) -> None:
     Raises: ClusterError.
     """
     why = "timed out"
+    # A node drops the first SYN for a Service that it does not know yet, and TCP would wait a second.
+    patience = _POLL_SECONDS
     try:
         async with asyncio.timeout(_SERVED_SECONDS):
             while True:
                 try:
-                    _, connection = await connect(ways())
+                    async with asyncio.timeout(patience):
+                        _, connection = await connect(ways())
+                except TimeoutError:
+                    patience *= 2
                 except OSError as error:
                     why = error_phrase(error)
                     await asyncio.sleep(_POLL_SECONDS)
