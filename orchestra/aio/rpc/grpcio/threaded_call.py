@@ -38,6 +38,7 @@ class ThreadedCall:
         self._status: asyncio.Future[CallError] = self._loop.create_future()
         # Each request to stream, with the future that tells that it has been sent. None ends the stream.
         self._requests: SimpleQueue[tuple[Any, asyncio.Future[None]] | None] = SimpleQueue()
+        self._is_done_writing = False
         self._reader: DaemonThread | None = None
         if streams_requests:
             if request is not None:
@@ -134,6 +135,8 @@ class ThreadedCall:
 
     async def write(self, message: Any) -> None:
         await self._begun()
+        if self._is_done_writing:
+            raise asyncio.InvalidStateError("a request was written after the last")
         if not self.done():
             sent: asyncio.Future[None] = self._loop.create_future()
             self._requests.put((message, sent))
@@ -144,6 +147,7 @@ class ThreadedCall:
         raise self._status.result()
 
     async def done_writing(self) -> None:
+        self._is_done_writing = True
         self._requests.put(None)
 
     async def initial_metadata(self) -> Metadata:
