@@ -50,8 +50,8 @@ class SyncClient(SyncObjectCalls):
 
     Where `Client` needs `await`, `async for` or `async with`, this class needs nothing, `for` or `with`.
 
-    One client can serve all threads of a program, and the processes that it forks, which connect again. Ctrl-C
-    cancels a call. A program may exit without `close()`.
+    One client can serve all threads of a program, and the processes that it forks, which connect again.
+    Ctrl-C cancels a call. A program may exit without `close()`.
 
     Callbacks such as `on_warning` run in a background thread, and must neither block nor make calls.
     """
