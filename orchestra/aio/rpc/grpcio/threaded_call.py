@@ -6,6 +6,7 @@ loop.
 """
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator
 from functools import partial
 from queue import SimpleQueue
@@ -15,7 +16,8 @@ import grpc
 
 from orchestra.aio.rpc.contract import EOF, CallError, Code, Metadata
 from orchestra.aio.rpc.daemon_thread import DaemonThread
-from orchestra.aio.rpc.grpcio.errors import call_error, metadata_of
+from orchestra.aio.rpc.grpcio.errors import metadata_of, status_of
+from orchestra.aio.rpc.grpcio.process_state import OPEN_CALLS
 
 T = TypeVar("T")
 
@@ -36,6 +38,7 @@ class ThreadedCall:
         self._status: asyncio.Future[CallError] = self._loop.create_future()
         # Each request to stream, with the future that tells that it has been sent. None ends the stream.
         self._requests: SimpleQueue[tuple[Any, asyncio.Future[None]] | None] = SimpleQueue()
+        self._is_done_writing = False
         self._reader: DaemonThread | None = None
         if streams_requests:
             if request is not None:
@@ -44,6 +47,7 @@ class ThreadedCall:
         self._beginning = self._loop.create_task(self._begin(begin, request))
 
     async def _begin(self, begin: Callable[[Any], Awaitable[Any]], request: Any) -> None:
+        OPEN_CALLS[self] = os.getpid()
         try:
             self._call = await begin(request)
         except CallError as error:
@@ -52,9 +56,15 @@ class ThreadedCall:
             # grpcio refuses metadata with illegal characters.
             self._end(CallError(Code.INVALID_ARGUMENT, str(error)))
         else:
-            self._call.add_done_callback(
-                lambda call: self._loop.call_soon_threadsafe(self._end, call_error(call))
-            )
+            self._call.add_done_callback(lambda _: self._loop.call_soon_threadsafe(self._on_finished))
+        finally:
+            if self._call is None:
+                del OPEN_CALLS[self]
+
+    def _on_finished(self) -> None:
+        del OPEN_CALLS[self]
+        # The status lacks the response's headers, which grpcio may deliver later.
+        self._end(status_of(self._call))
 
     def _end(self, status: CallError) -> None:
         if not self._status.done():
@@ -125,6 +135,8 @@ class ThreadedCall:
 
     async def write(self, message: Any) -> None:
         await self._begun()
+        if self._is_done_writing:
+            raise asyncio.InvalidStateError("a request was written after the last")
         if not self.done():
             sent: asyncio.Future[None] = self._loop.create_future()
             self._requests.put((message, sent))
@@ -135,6 +147,7 @@ class ThreadedCall:
         raise self._status.result()
 
     async def done_writing(self) -> None:
+        self._is_done_writing = True
         self._requests.put(None)
 
     async def initial_metadata(self) -> Metadata:
