@@ -255,9 +255,9 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
             self._client = SyncClient(self.server, credentials=self.credentials)
         return self._client
 
-    def _inject(self, spec: FaultSpec) -> Fault:
+    def _inject(self, spec: FaultSpec, graceful: bool = False) -> Fault:
         __tracebackhide__ = True
-        return Fault(*self._started(), spec)
+        return Fault(*self._started(), spec, graceful)
 
     run = _blocking(Operations.run)
     apply = _blocking(Operations.apply)
@@ -336,8 +336,8 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
             self._client = (client, loop.create_task(_close_when_cancelled(client)))
         return self._client[0]
 
-    def _inject(self, spec: FaultSpec) -> AsyncFault:
-        fault = AsyncFault(*self._started(), spec)
+    def _inject(self, spec: FaultSpec, graceful: bool = False) -> AsyncFault:
+        fault = AsyncFault(*self._started(), spec, graceful)
         self._faults = (*(each for each in self._faults if not each.was_awaited), fault)
         return fault
 

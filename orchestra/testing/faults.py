@@ -37,6 +37,8 @@ _DRAIN_SECONDS: Final = 0.3
 class ActiveFault:
     spec: FaultSpec
     machine: Machine
+    # Whether a kill uses SIGTERM.
+    graceful: bool = False
     # The rules of a packet fault, while its machine is on.
     rules: "PacketFault | None" = None
 
@@ -84,7 +86,7 @@ class Faults:
         return self._daemons.machines[name]
 
     async def inject(
-        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]]
+        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]], graceful: bool
     ) -> ActiveFault:
         """Returns once the fault has taken effect. Raises: ValueError, NeedsRoot, FaultError.
 
@@ -94,7 +96,7 @@ class Faults:
             validate(spec)
         except BadRequest as error:
             raise ValueError(str(error)) from None
-        fault = ActiveFault(spec, self.machine(spec.node or spec.master))
+        fault = ActiveFault(spec, self.machine(spec.node or spec.master), graceful)
         for peer in spec.peers:
             self.machine(peer)
         if spec.kind in NETWORK_KINDS and self._switch is None:
@@ -123,11 +125,15 @@ class Faults:
             why = f"{machine.name} is powered off"
         elif fault.spec.kind == FaultSpec.KILL and not machine.pid:
             why = f"its process does not run; the log ends with: {machine.daemon.log_tail()}"
+        elif fault.graceful and self.of(machine.name, FaultSpec.FREEZE):
+            why = "a frozen process does not handle SIGTERM"
         if why:
             raise FaultError(f"the {describe(fault.spec)} would have no effect: {why}")
 
     async def _apply(self, fault: ActiveFault) -> None:
         match fault.spec.kind:
+            case FaultSpec.KILL if fault.graceful:
+                await fault.machine.terminate_daemon()
             case FaultSpec.KILL:
                 await fault.machine.kill_daemon()
             case FaultSpec.FREEZE:

@@ -21,11 +21,11 @@ _DIRECTIONS = {"both": FaultSpec.BOTH, "in": FaultSpec.IN, "out": FaultSpec.OUT}
 class Fault:
     """A fault that has taken effect. The end of a `with` block undoes it."""
 
-    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec) -> None:
+    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, graceful: bool) -> None:
         __tracebackhide__ = True
         self._loop = loop
         self._cluster = cluster
-        self._fault = loop.block_on(cluster.inject(spec))
+        self._fault = loop.block_on(cluster.inject(spec, graceful))
         # The name of the node or the master.
         self.machine = self._fault.machine.name
 
@@ -53,10 +53,11 @@ class Fault:
 class AsyncFault:
     """A fault that takes effect with `await` or `async with`. The end of the block undoes it."""
 
-    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec) -> None:
+    def __init__(self, loop: LoopThread, cluster: RunningCluster, spec: FaultSpec, graceful: bool) -> None:
         self._loop = loop
         self._cluster = cluster
         self._spec = spec
+        self._graceful = graceful
         self._fault: ActiveFault | None = None
         # The name of the node or the master, once the fault has taken effect.
         self.machine = ""
@@ -69,7 +70,7 @@ class AsyncFault:
         __tracebackhide__ = True
         self.was_awaited = True
         if self._fault is None:
-            self._fault = await self._loop.wait_for(self._cluster.inject(self._spec))
+            self._fault = await self._loop.wait_for(self._cluster.inject(self._spec, self._graceful))
             self.machine = self._fault.machine.name
         return self
 
@@ -96,25 +97,30 @@ class FaultMethods(Generic[F]):
     cluster that is not isolated. Their `peers` are machines, and by default all others and the test itself.
     """
 
-    def _inject(self, spec: FaultSpec) -> F:
+    def _inject(self, spec: FaultSpec, graceful: bool = False) -> F:
         raise NotImplementedError
 
     def _is_master(self, machine: str) -> bool:
         raise NotImplementedError
 
-    def _on(self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = ()) -> F:
+    def _on(self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = (), graceful: bool = False) -> F:
         __tracebackhide__ = True
         if self._is_master(machine):
             spec.master = machine
         else:
             spec.node = machine
         spec.peers.extend([peers] if isinstance(peers, str) else peers)
-        return self._inject(spec)
+        return self._inject(spec, graceful)
 
     def kill(self, machine: str) -> F:
         """Kills a node's agent or a master with SIGKILL. Pods keep running. The undo starts it again."""
         __tracebackhide__ = True
         return self._on(machine, FaultSpec(kind=FaultSpec.KILL))
+
+    def terminate(self, machine: str) -> F:
+        """Like `kill`, but with SIGTERM, as in an orderly shutdown. Returns when the process has ended."""
+        __tracebackhide__ = True
+        return self._on(machine, FaultSpec(kind=FaultSpec.KILL), graceful=True)
 
     def kill_leader(self) -> F:
         """Kills the leading master with SIGKILL."""

@@ -235,10 +235,10 @@ class RunningCluster:
         self._note(f"{name} joins")
         return self.daemons.machines[name]
 
-    async def inject(self, spec: FaultSpec) -> ActiveFault:
+    async def inject(self, spec: FaultSpec, graceful: bool) -> ActiveFault:
         if spec.leader:
             spec.master = await self.leader()
-        fault = await self.faults.inject(spec, self._in_flight)
+        fault = await self.faults.inject(spec, self._in_flight, graceful)
         self.had_faults = True
         if fault.silences_node:
             # They would hang.

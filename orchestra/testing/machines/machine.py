@@ -87,6 +87,14 @@ class Machine:
         if self.daemon.watcher is not None:
             await asyncio.wait([self.daemon.watcher])
 
+    async def terminate_daemon(self) -> None:
+        try:
+            async with asyncio.timeout(_SIGNAL_SECONDS):
+                await self.kill_daemon(signal.SIGTERM)
+        except TimeoutError:
+            await self.kill_daemon()
+            raise FaultError(f"{self.name} has not ended {_SIGNAL_SECONDS:g} s after SIGTERM") from None
+
     async def freeze(self) -> None:
         # A process may fork just before it stops.
         stopped: set[int] = set()
