@@ -260,6 +260,7 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
         return Fault(*self._started(), spec, graceful)
 
     run = _blocking(Operations.run)
+    run_on = _blocking(Operations.run_on)
     apply = _blocking(Operations.apply)
     load_image = _blocking(Operations.load_image)
     wait_ready = _blocking(Operations.wait_ready)
@@ -269,6 +270,7 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
     leader = _blocking(Operations.leader)
     heal = _blocking(Operations.heal)
     add_master = _blocking(Operations.add_master)
+    discard_master = _blocking(Operations.discard_master)
     diagnose = _blocking(Operations.diagnose)
 
 
@@ -342,6 +344,7 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
         return fault
 
     run = _awaitable(Operations.run)
+    run_on = _awaitable(Operations.run_on)
     apply = _awaitable(Operations.apply)
     load_image = _awaitable(Operations.load_image)
     wait_ready = _awaitable(Operations.wait_ready)
@@ -351,6 +354,7 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
     leader = _awaitable(Operations.leader)
     heal = _awaitable(Operations.heal)
     add_master = _awaitable(Operations.add_master)
+    discard_master = _awaitable(Operations.discard_master)
     diagnose = _awaitable(Operations.diagnose)
 
 

@@ -19,6 +19,10 @@ _COMMAND_SECONDS: Final = 900.0
 _READY_SECONDS: Final = 120.0
 
 
+def _words_of(command: str | Sequence[Source]) -> list[str]:
+    return shlex.split(command) if isinstance(command, str) else [os.fspath(word) for word in command]
+
+
 class Operations:
     """The coroutines run on the cluster's event loop."""
 
@@ -32,10 +36,19 @@ class Operations:
 
         A string is split into words as by a shell. Raises: CommandError.
         """
-        arguments = (
-            shlex.split(command) if isinstance(command, str) else [os.fspath(word) for word in command]
-        )
-        return await self._cluster.run(arguments, stdin.encode(), timeout)
+        return await self._cluster.run(_words_of(command), stdin.encode(), timeout)
+
+    async def run_on(
+        self, machine: str, command: str | Sequence[Source], *, timeout: float = _COMMAND_SECONDS
+    ) -> str:
+        """Runs any program on a machine, and returns its standard output and error together.
+
+        An isolated machine has its own network, processes and mounts, but the host's files.
+        Raises: CommandError, ClusterError.
+        """
+        if not (words := _words_of(command)):
+            raise ValueError("name the program to run")
+        return await self._cluster.faults.machine(machine).execute(words, timeout)
 
     async def apply(
         self, *sources: Source, namespace: str = "", wait: bool = True, timeout: float = _READY_SECONDS
@@ -108,6 +121,14 @@ class Operations:
     async def add_master(self, name: str, *flags: str) -> Machine:
         """Starts a master, such as "m4", that joins with an empty disk. It replaces one of that name."""
         return await self._cluster.add_master(name, flags)
+
+    async def discard_master(self, name: str) -> None:
+        """Destroys a master's machine and disk. It stays a member until `run("member remove NAME")`."""
+        if name not in self._cluster.daemons.masters:
+            raise ValueError(f"the cluster has no master {name!r}")
+        if len(self._cluster.daemons.masters) == 1:
+            raise ValueError(f"{name} is the cluster's only master")
+        await self._cluster.discard_master(name)
 
     async def diagnose(self) -> str:
         """Returns the report of a failed test: faults, traffic, problems with their causes, and logs."""

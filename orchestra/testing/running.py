@@ -230,10 +230,19 @@ class RunningCluster:
         if not re.fullmatch(f"m[1-{MASTERS_MAX}]", name):
             raise ValueError(f"a master's name is one of m1 to m{MASTERS_MAX}, not {name!r}")
         token = await self.client.create_join_token(master=True)
-        self.faults.forget(name)
+        if name in self.daemons.masters:
+            await self.discard_master(name)
         await self.daemons.add_master(name, ["--token", token.join_string, *flags])
         self._note(f"{name} joins")
         return self.daemons.machines[name]
+
+    async def discard_master(self, name: str) -> None:
+        self.faults.forget(name)
+        await self.daemons.discard_master(name)
+        # They would hang.
+        for task in self._relays.connections_through(name):
+            task.cancel()
+        self._note(f"{name} is discarded")
 
     async def inject(self, spec: FaultSpec, graceful: bool) -> ActiveFault:
         if spec.leader:

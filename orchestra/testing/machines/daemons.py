@@ -109,13 +109,16 @@ class Daemons(LocalCluster):
         return Credentials(secrets["authorities"].encode(), token=secrets["token"])
 
     async def add_master(self, name: str, flags: Sequence[str]) -> None:
-        """Starts a master on a new machine, in place of any with this name."""
-        if (old := self.machines.get(name)) is not None:
-            await old.power_off()
-            await old.kill_daemon()
-            await asyncio.to_thread(remove_tree, old.data_dir)
+        """Starts a master on a new machine."""
         self._joining_flags = flags
         await self.join_master(name)
+
+    async def discard_master(self, name: str) -> None:
+        machine = self.machines[name]
+        await machine.power_off()
+        await machine.kill_daemon()
+        del self.machines[name], self.masters[name]
+        await asyncio.to_thread(remove_tree, machine.data_dir)
 
     async def stop(self) -> None:
         """Kills the masters and agents at once. The keeper removes what they leave."""

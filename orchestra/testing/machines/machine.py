@@ -3,8 +3,10 @@
 import asyncio
 import contextlib
 import os
+import shlex
 import signal
 import socket
+import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -12,7 +14,7 @@ from typing import BinaryIO, Final
 
 from orchestra.hosts.local.process import ChildProcess, LocalProcess, descendants, launch_here
 from orchestra.testing.access import without_other_cluster
-from orchestra.testing.errors import FaultError
+from orchestra.testing.errors import ClusterError, CommandError, FaultError
 
 # How long signalled processes may take to stop or to die, on a busy host.
 _SIGNAL_SECONDS: Final = 30.0
@@ -40,6 +42,14 @@ class Machine:
         """The process id of its master or agent, or 0 while that does not run."""
         return self.daemon.pid
 
+    @property
+    def crash(self) -> str:
+        """How its master or agent has ended without a fault, with the end of its log. Usually empty."""
+        process = self.daemon.process
+        if process is None or process.returncode is None or self.daemon.stopping:
+            return ""
+        return f"{self.name} ended by itself with code {process.returncode}: {self.daemon.log_tail()}"
+
     def pids(self) -> list[int]:
         """Returns the ids of its processes, including those of pods."""
         from orchestra_agent.runtime.launcher import SpawnerFiles
@@ -64,6 +74,31 @@ class Machine:
         self, command: Sequence[str], environment: Mapping[str, str], stdin: int, output: BinaryIO
     ) -> ChildProcess:
         return await launch_here(command, self._environment(environment), stdin, output)
+
+    async def execute(self, command: Sequence[str], seconds: float) -> str:
+        if not self.is_on:
+            raise ClusterError(f"{self.name} is powered off")
+        with tempfile.TemporaryFile() as output, Path(os.devnull).open("rb") as nothing:
+            try:
+                process = await self.launch(command, os.environ, nothing.fileno(), output)
+            except OSError as error:
+                raise ClusterError(f"{command[0]} does not start on {self.name}: {error.strerror}") from None
+            try:
+                async with asyncio.timeout(seconds):
+                    code = await process.wait()
+            except TimeoutError:
+                raise ClusterError(f"`{shlex.join(command)}` has not ended after {seconds:g} s") from None
+            finally:
+                if process.returncode is None:
+                    # It leads a process group, which has a shell's children too.
+                    with contextlib.suppress(ProcessLookupError):
+                        os.killpg(process.pid, signal.SIGKILL)
+                    await process.wait()
+            output.seek(0)
+            text = output.read().decode(errors="replace")
+        if code:
+            raise CommandError(shlex.join(command), code, text, "")
+        return text
 
     def _environment(self, inherited: Mapping[str, str]) -> dict[str, str]:
         return {**without_other_cluster(inherited), **self._variables}
