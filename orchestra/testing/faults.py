@@ -72,11 +72,25 @@ class Faults:
     def silent_machines(self) -> set[str]:
         return {each.machine.name for each in self.active if each.silences_node}
 
+    def lacks_majority(self, master: str) -> bool:
+        """Whether partitions separate a master from so many others that it cannot lead."""
+        masters = self._daemons.masters.keys()
+        separated: set[str] = set()
+        for fault in self.active:
+            if fault.spec.kind == FaultSpec.PARTITION:
+                peers = set(fault.spec.peers or masters)
+                if fault.machine.name == master:
+                    separated |= peers
+                elif master in peers:
+                    separated.add(fault.machine.name)
+        return 2 * len({master} | (masters - separated)) <= len(masters)
+
     def by_health(self, names: Sequence[str]) -> list[Machine]:
         """Returns the machines that can answer, first the one that has been without a fault the longest."""
         silent = self.silent_machines()
         usable = [name for name in names if name not in silent and self._daemons.machines[name].is_on]
-        usable.sort(key=lambda name: (bool(self.of(name)), self._last_fault.get(name, 0.0)))
+        minority = set(filter(self.lacks_majority, self._daemons.masters))
+        usable.sort(key=lambda name: (name in minority, bool(self.of(name)), self._last_fault.get(name, 0.0)))
         return [self._daemons.machines[name] for name in usable]
 
     def machine(self, name: str) -> Machine:

@@ -221,10 +221,13 @@ class RunningCluster:
             with contextlib.suppress(Unavailable, DeadlineExceeded):
                 name = (await self.client.status(timeout=_STATUS_SECONDS)).leader
                 machine = self.daemons.machines.get(name)
-                if machine is not None and machine.pid and name not in self.faults.silent_machines():
+                if machine is not None and machine.pid and name not in self._unusable_machines():
                     return name
             await asyncio.sleep(_POLL_SECONDS)
         raise ClusterError(f"no master leads after {_READY_SECONDS:g} s")
+
+    def _unusable_machines(self) -> set[str]:
+        return {*self.faults.silent_machines(), *filter(self.faults.lacks_majority, self.daemons.masters)}
 
     async def add_master(self, name: str, flags: Sequence[str]) -> Machine:
         if not re.fullmatch(f"m[1-{MASTERS_MAX}]", name):
@@ -249,9 +252,9 @@ class RunningCluster:
             spec.master = await self.leader()
         fault = await self.faults.inject(spec, self._in_flight, graceful)
         self.had_faults = True
-        if fault.silences_node:
+        for name in self._unusable_machines():
             # They would hang.
-            for task in self._relays.connections_through(fault.machine.name):
+            for task in self._relays.connections_through(name):
                 task.cancel()
         self._note(describe(spec))
         return fault
