@@ -103,7 +103,9 @@ class FaultMethods(Generic[F]):
     def _is_master(self, machine: str) -> bool:
         raise NotImplementedError
 
-    def _on(self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = (), graceful: bool = False) -> F:
+    def _on(
+        self, machine: str, spec: FaultSpec, peers: str | Sequence[str] = (), graceful: bool = False
+    ) -> F:
         __tracebackhide__ = True
         if self._is_master(machine):
             spec.master = machine

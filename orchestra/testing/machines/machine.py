@@ -78,9 +78,9 @@ class Machine:
     async def execute(self, command: Sequence[str], seconds: float) -> str:
         if not self.is_on:
             raise ClusterError(f"{self.name} is powered off")
-        with tempfile.TemporaryFile() as output, Path(os.devnull).open("rb") as nothing:
+        with tempfile.TemporaryFile() as output:
             try:
-                process = await self.launch(command, os.environ, nothing.fileno(), output)
+                process = await self.launch(command, os.environ, asyncio.subprocess.DEVNULL, output)
             except OSError as error:
                 raise ClusterError(f"{command[0]} does not start on {self.name}: {error.strerror}") from None
             try:
