@@ -1,26 +1,22 @@
-"""Runs fault scenarios on real masters and agents: `./scripts/chaos [SCENARIO...]`.
-
-This process creates the network namespaces and removes them in any case. The scenarios run in a child process
-(chaos_scenarios/run.py).
-"""
+"""Runs fault scenarios on real masters and agents: `./scripts/chaos [SCENARIO...]`."""
 
 import argparse
+import dataclasses
+import json
 import os
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
+from orchestra.base import log as logging
 from scripts.chaos_scenarios.catalogue import SCENARIOS
-from scripts.chaos_scenarios.network import CENTRE, Network, sweep
-from scripts.chaos_scenarios.run import MACHINES
+from scripts.chaos_scenarios.table import Table
+from scripts.chaos_scenarios.trial import Row, run_trial
+from scripts.harness.own_network import may_enter_namespaces, own_network
 
-ROOT = Path(__file__).resolve().parents[2]
 SECONDS = 6.0
-END_SECONDS = 120.0
-TOOLS = ("ip", "nft", "nsenter", "unshare")
 
 
 def options_of() -> argparse.Namespace:
@@ -55,31 +51,22 @@ def main() -> int:
         for scenario in SCENARIOS.values():
             print(f"{scenario.name:{width}}  {scenario.about}")
         return 0
-    missing = [tool for tool in TOOLS if shutil.which(tool) is None]
-    if os.geteuid() != 0 or missing:
-        why = f"{', '.join(missing)} is not on PATH" if missing else "run it as root"
+    if not (may_enter_namespaces() and shutil.which("nft")):
+        why = "nft is not on PATH" if may_enter_namespaces() else "run it as root"
         print(f"chaos: cannot create network namespaces: {why}", file=sys.stderr)
         return 2
-    left = sweep()
-    if left:
-        print(f"chaos: removed the namespaces of a dead run: {', '.join(left)}", file=sys.stderr)
-    return run(options)
-
-
-def run(options: argparse.Namespace) -> int:
-    """Runs the scenarios in a network of their own."""
-    network = Network(os.getpid(), MACHINES)
+    logging.configure(0)
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
     folder = Path(tempfile.mkdtemp(prefix=f"orchestra-chaos-{os.getpid()}-"))
-    stopping: list[int] = []
-    signal.signal(signal.SIGINT, lambda number, _: stopping.append(number))
-    signal.signal(signal.SIGTERM, lambda number, _: stopping.append(number))
-    code = 130
+    code = 1
     try:
-        network.make()
-        if not stopping:
-            code = _inside(network, folder, options, stopping)
+        with own_network():
+            code = 0 if run(options, folder) else 1
+    except KeyboardInterrupt:
+        print("chaos: interrupted", file=sys.stderr)
+        code = 130
     finally:
-        network.remove()
         if code == 1:
             print(f"chaos: violations found; logs and data are in {folder}", file=sys.stderr)
         else:
@@ -87,27 +74,20 @@ def run(options: argparse.Namespace) -> int:
     return code
 
 
-def _inside(network: Network, folder: Path, options: argparse.Namespace, stopping: list[int]) -> int:
-    names = options.scenarios or list(SCENARIOS)
-    command = ["nsenter", f"--net={network.namespace(CENTRE)}"]
-    command += ["unshare", "--mount", "--propagation", "private"]
-    command += [sys.executable, "-m", "scripts.chaos_scenarios.run", "--run", str(os.getpid())]
-    command += ["--folder", str(folder), "--seconds", str(options.seconds), "--seed", str(options.seed)]
-    command += ["--json"] * options.json + names
-    inside = subprocess.Popen(command, cwd=ROOT, start_new_session=True)
-    while True:
-        try:
-            return inside.wait(0.2)
-        except subprocess.TimeoutExpired:
-            if stopping:
-                break
-    inside.terminate()
-    try:
-        inside.wait(END_SECONDS)
-    except subprocess.TimeoutExpired:
-        inside.kill()
-        inside.wait()
-    return 130
+def run(options: argparse.Namespace, folder: Path) -> bool:
+    """Runs the scenarios, and prints their results. Returns whether there was no violation."""
+    names = dict.fromkeys(options.scenarios or SCENARIOS)
+    table = Table(names)
+    rows: list[Row] = []
+    if not options.json:
+        print(table.head(), flush=True)
+    for name in names:
+        rows.append(run_trial(SCENARIOS[name], folder / name, options.seconds, options.seed))
+        if not options.json:
+            print(table.line(rows[-1]), flush=True)
+    if options.json:
+        print(json.dumps([dataclasses.asdict(row) for row in rows], indent=2))
+    return not any(row.violations for row in rows)
 
 
 if __name__ == "__main__":

@@ -2,9 +2,12 @@
 
 import asyncio
 import json
+import shutil
 from pathlib import Path
 
+from orchestra.testing import AsyncCluster, AsyncFault
 from scripts.chaos_scenarios import history
+from scripts.chaos_scenarios.dialling import ETCD_PORT, PEER_PORT, address_of
 from scripts.chaos_scenarios.history import WatchedRecord
 from scripts.chaos_scenarios.trial import Scenario, Trial
 
@@ -15,17 +18,19 @@ async def restore(trial: Trial) -> None:
     for number in trial.rounds():
         await trial.pause(0.5, 1.0)
         file = trial.folder / f"{number}.snapshot"
-        saved = json.loads(await cluster.orchestra("snapshot", "save", str(file), "-o", "json"))["revision"]
+        saved = json.loads(await cluster.run(["snapshot", "save", file, "-o", "json"]))["revision"]
         await trial.pause(0.3, 1.0)
         before = trial.workload
         await before.quiesce()
-        record = await history.read_history(cluster.etcd(await cluster.leader()), saved)
+        record = await history.read_history(address_of(cluster, await cluster.leader(), ETCD_PORT), saved)
         await before.stop()
         _check_saved(trial, record, saved)
-        await cluster.lose_masters()
+        kills = [await cluster.kill(name) for name in cluster.masters]
+        for name in cluster.masters:
+            await asyncio.to_thread(shutil.rmtree, cluster.machine(name).data_dir)
         trial.fault(f"all masters and their disks are lost; revision {saved} was saved")
-        await asyncio.gather(*(_restore(trial, file, name) for name in cluster.masters))
-        again = await history.read_history(cluster.etcd(await cluster.leader()), saved)
+        await asyncio.gather(*(_restore(cluster, file, kill) for kill in kills))
+        again = await history.read_history(address_of(cluster, await cluster.leader(), ETCD_PORT), saved)
         if again.events != record.events:
             trial.findings.violations.append("the restored history differs from the saved one")
         trial.renew_workload()
@@ -34,11 +39,12 @@ async def restore(trial: Trial) -> None:
         await trial.pause(1.0, 2.0)
 
 
-async def _restore(trial: Trial, file: Path, name: str) -> None:
-    cluster = trial.cluster
-    where = ["--data-dir", str(cluster.data_dir(name)), "--name", name, "--initial-cluster", cluster.initial]
-    await cluster.orchestra("snapshot", "restore", str(file), *where)
-    await cluster.masters[name].start()
+async def _restore(cluster: AsyncCluster, file: Path, kill: AsyncFault) -> None:
+    peers = ",".join(f"{name}={address_of(cluster, name, PEER_PORT)}" for name in cluster.masters)
+    machine = cluster.machine(kill.machine)
+    flags = [f"--data-dir={machine.data_dir}", f"--name={machine.name}", f"--initial-cluster={peers}"]
+    await cluster.run(["snapshot", "restore", file, *flags])
+    await kill.undo(wait=False)
 
 
 def _check_saved(trial: Trial, record: WatchedRecord, revision: int) -> None:

@@ -1,15 +1,17 @@
 """A master whose disk is full for a while."""
 
 import asyncio
-import errno
 import itertools
-import os
+from functools import partial
 from pathlib import Path
 
 from orchestra.store.mvcc.model import Put
 from orchestra.store.persistence.wal import ALLOCATE_BYTES
+from orchestra.testing import AsyncCluster, CommandError
 from scripts.chaos_scenarios.calls import Endpoint, NoAnswer
+from scripts.chaos_scenarios.dialling import ETCD_PORT, address_of
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import retry_command
 
 DISK_BYTES = 160 * 1024 * 1024
 VALUE_BYTES = 512 * 1024
@@ -18,7 +20,6 @@ ROUNDS_MAX = 3
 RETRY_SECONDS = 0.05
 # For the leader to report the full disk. It polls the others every 2 seconds.
 REPORTED_SECONDS = 20.0
-_PIECE = 1024 * 1024
 
 
 async def fill_disk(trial: Trial) -> None:
@@ -28,9 +29,9 @@ async def fill_disk(trial: Trial) -> None:
     await move_to_small_disk(trial, victim)
     for number in itertools.islice(trial.rounds(), ROUNDS_MAX):
         if number % 2 == 0:
-            await cluster.retry_orchestra("member", "move-leader", victim)
-        ballast = cluster.data_dir(victim) / "ballast"
-        await asyncio.to_thread(fill, ballast)
+            await retry_command(cluster, "member", "move-leader", victim)
+        ballast = cluster.machine(victim).data_dir / "ballast"
+        await fill(cluster, victim, ballast)
         trial.fault(f"the disk of {victim} is full")
         await use_up_log(trial, victim)
         # The other two masters still acknowledge writes.
@@ -38,11 +39,11 @@ async def fill_disk(trial: Trial) -> None:
         await wait_until_reported(trial, victim)
         await trial.pause(0.5, 1.5)
         if number % 3 == 1:
-            await cluster.masters[victim].kill()
+            await cluster.kill(victim)
             trial.fault(f"kill -9 of {victim}")
-        ballast.unlink()
+        await cluster.run_on(victim, ["rm", ballast])
         trial.note("there is room again")
-        await cluster.restart()
+        await cluster.heal(wait=False)
         await trial.wait_for_write()
         await trial.pause(0.3, 0.8)
 
@@ -53,7 +54,7 @@ async def wait_until_reported(trial: Trial, victim: str) -> None:
     end = loop.time() + REPORTED_SECONDS
     output = ""
     while loop.time() < end:
-        output = await trial.cluster.retry_orchestra("member", "list", "-o", "wide", "--no-headers")
+        output = await retry_command(trial.cluster, "member", "list", "-o", "wide", "--no-headers")
         if any(
             victim in line and "DiskFull" in line and "no space left" in line for line in output.splitlines()
         ):
@@ -64,7 +65,8 @@ async def wait_until_reported(trial: Trial, victim: str) -> None:
 
 async def use_up_log(trial: Trial, victim: str) -> None:
     """Writes more than the master's log has allocated ahead. The master passes these writes on."""
-    at = Endpoint(f"filler {trial.faults}", trial.cluster.etcd(victim), trial.workload.call_log)
+    address = address_of(trial.cluster, victim, ETCD_PORT)
+    at = Endpoint(f"filler {trial.faults}", address, trial.workload.call_log)
     try:
         for number in range(2 * ALLOCATE_BYTES // VALUE_BYTES + 2):
             value = f"filler {trial.faults} {number} ".encode().ljust(VALUE_BYTES, b".")
@@ -77,50 +79,37 @@ async def use_up_log(trial: Trial, victim: str) -> None:
 
 
 async def move_to_small_disk(trial: Trial, name: str) -> None:
-    """Moves a master's data to a tmpfs of DISK_BYTES, which only this mount namespace sees."""
-    master = trial.cluster.masters[name]
-    folder = trial.cluster.data_dir(name)
-    await master.kill()
+    """Moves a master's data to a tmpfs of DISK_BYTES, which only its machine sees."""
+    run = partial(trial.cluster.run_on, name)
+    folder = trial.cluster.machine(name).data_dir
+    kill = await trial.cluster.kill(name)
     aside = folder.with_suffix(".aside")
     folder.rename(aside)
     folder.mkdir()
-    await command("mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(folder))
-    await command("cp", "-a", f"{aside}/.", str(folder))
-    await master.start()
+    await run(["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", folder])
+    await run(["cp", "-a", f"{aside}/.", folder])
+    trial.evidence_savers.append(partial(run, ["cp", "-a", "--sparse=always", folder, f"{folder}.kept"]))
+    await kill.undo(wait=False)
     await trial.wait_for_write()
 
 
-async def release(folder: Path, *, keep: bool) -> None:
-    """Unmounts the small disks of a trial. keep: copies their content to *.kept before."""
-    for line in Path("/proc/self/mounts").read_text().splitlines():
-        at = Path(line.split()[1])
-        if folder in at.parents:
-            if keep:
-                await command("cp", "-a", "--sparse=always", str(at), f"{at}.kept")
-            await command("umount", "--lazy", str(at))
-
-
-async def command(*words: str) -> None:
-    """Runs a command. Raises: OSError when it fails."""
-    process = await asyncio.create_subprocess_exec(*words, stderr=asyncio.subprocess.PIPE)
-    _, error = await process.communicate()
-    if process.returncode:
-        raise OSError(f"{' '.join(words)}: {error.decode().strip()}")
-
-
-def fill(path: Path) -> None:
-    """Writes a file until the disk is full."""
-    with path.open("wb", buffering=0) as file:
-        piece = _PIECE
-        while piece:
-            try:
-                if file.write(bytes(piece)) < piece:
-                    piece //= 2
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-                piece //= 2
-        os.fsync(file.fileno())
+async def fill(cluster: AsyncCluster, machine: str, path: Path) -> None:
+    """Writes a file until the small disk is full."""
+    # The count limits the damage if the path is on another disk.
+    words = [
+        "env",
+        "LC_ALL=C",
+        "dd",
+        "if=/dev/zero",
+        f"of={path}",
+        "bs=1M",
+        f"count={(DISK_BYTES >> 20) + 1}",
+    ]
+    try:
+        await cluster.run_on(machine, words)
+    except CommandError as error:
+        if "No space left" not in error.stdout:
+            raise
 
 
 SCENARIOS = (Scenario("disk-full", "a master's disk is full, leading or not, then has room", fill_disk),)

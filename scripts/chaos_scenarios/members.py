@@ -1,10 +1,11 @@
 """Masters that leave and join the group while clients work."""
 
 import asyncio
+from functools import partial
 
-from scripts.chaos_scenarios.cluster import READY_SECONDS
-from scripts.chaos_scenarios.pods import retry
+from orchestra.testing import CommandError
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import READY_SECONDS, retry, retry_command
 
 POLL_SECONDS = 0.05
 NOT_A_LEARNER = "can only promote a learner"
@@ -16,12 +17,12 @@ async def replace_member(trial: Trial) -> None:
     for number in trial.rounds():
         leader = await cluster.leader()
         victim = leader if number % 2 else trial.rng.choice(trial.others(leader))
-        await cluster.masters[victim].kill()
+        await cluster.kill(victim)
         trial.fault(f"{victim} dies, and its disk is lost; {leader} leads")
         await trial.wait_for_write()
-        await cluster.retry_orchestra("member", "remove", victim)
+        await retry_command(cluster, "member", "remove", victim)
         trial.note(f"{victim} was removed")
-        await cluster.join(victim)
+        await retry(partial(cluster.add_master, victim))
         await has_vote(trial, victim)
         trial.note(f"{victim} has a vote again")
         await trial.wait_for_write()
@@ -32,22 +33,20 @@ async def add_and_promote(trial: Trial) -> None:
     """A fourth master joins as a learner, is promoted and removed. Sometimes the leader is killed meanwhile."""
     cluster = trial.cluster
     for number in trial.rounds():
-        await cluster.join("m4", learner=True)
+        await retry(partial(cluster.add_master, "m4", "--learner"))
         if number == 0:
             trial.workload.add_master("m4")
         if number % 2:
-            leader = cluster.masters[await cluster.leader(among=("m1", "m2", "m3"))]
-            await leader.kill()
-            trial.fault(f"kill -9 of {leader.name}, which leads")
+            kill = await cluster.kill_leader()
+            trial.fault(f"kill -9 of {kill.machine}, which leads")
             await trial.wait_for_write()
-            await leader.start()
+            await kill.undo(wait=False)
         await promote(trial, "m4")
         trial.fault("m4 was promoted")
         await has_vote(trial, "m4")
         await trial.wait_for_write()
-        await cluster.retry_orchestra("member", "remove", "m4")
-        await cluster.masters["m4"].kill()
-        cluster.forget("m4")
+        await retry_command(cluster, "member", "remove", "m4")
+        await cluster.discard_master("m4")
         trial.fault("m4 was removed")
         await trial.wait_for_write()
         await trial.pause(0.1, 0.4)
@@ -58,9 +57,9 @@ async def promote(trial: Trial, name: str) -> None:
     async with asyncio.timeout(READY_SECONDS):
         while True:
             try:
-                await trial.cluster.orchestra("member", "promote", name)
+                await trial.cluster.run(["member", "promote", name])
                 return
-            except OSError as refusal:
+            except CommandError as refusal:
                 # An earlier attempt had succeeded, and its answer was lost.
                 if NOT_A_LEARNER in str(refusal):
                     return
@@ -69,7 +68,7 @@ async def promote(trial: Trial, name: str) -> None:
 
 async def has_vote(trial: Trial, name: str) -> None:
     """Waits until a master has started and is a voter. Raises: TimeoutError."""
-    async with asyncio.timeout(READY_SECONDS), trial.cluster.client() as client:
+    async with asyncio.timeout(READY_SECONDS), trial.client() as client:
         while True:
             for member in (await retry(client.members)).members:
                 if member.name == name and member.started and not member.learner:

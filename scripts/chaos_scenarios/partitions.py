@@ -1,4 +1,4 @@
-"""Network partitions. Clients reach every master all the time, unless its link is down."""
+"""Network partitions. Clients reach every master all the time, unless it is unplugged."""
 
 from scripts.chaos_scenarios.trial import Scenario, Trial
 
@@ -8,12 +8,12 @@ async def partition_leader(trial: Trial) -> None:
     for _ in trial.rounds():
         leader = await trial.cluster.leader()
         others = trial.others(leader)
-        trial.network.cut([leader], others)
+        await trial.cluster.partition(leader, others)
         trial.fault(f"{leader}, which leads, is cut off from {others}")
         # The majority elects another one.
-        await trial.cluster.leader(among=others)
+        await trial.cluster.leader()
         await trial.pause(0.5, 2.0)
-        trial.network.heal()
+        await trial.cluster.heal(wait=False)
         trial.note("the network is healed")
         await trial.wait_for_write()
         await trial.pause(0.3, 0.8)
@@ -22,16 +22,15 @@ async def partition_leader(trial: Trial) -> None:
 async def partition_one_way(trial: Trial) -> None:
     """Drops the packets of one direction between a master and some of the others."""
     for number in trial.rounds():
-        name = await trial.cluster.leader() if number % 2 == 0 else await trial.cluster.follower()
+        name = await trial.cluster.leader() if number % 2 == 0 else await trial.follower()
         others = trial.others(name)
         if trial.rng.random() < 0.3:
             others = [trial.rng.choice(others)]
-        receivers, senders = ([name], others) if trial.rng.random() < 0.5 else (others, [name])
-        trial.network.cut(receivers, senders, one_way=True)
-        trial.fault(f"{receivers} get no packets from {senders}")
+        partition = await trial.cluster.partition(name, others, direction=trial.rng.choice(("in", "out")))
+        trial.fault(repr(partition))
         await trial.pause(1.0, 2.5)
         await trial.wait_for_write()
-        trial.network.heal()
+        await trial.cluster.heal(wait=False)
         trial.note("the network is healed")
         await trial.wait_for_write()
         await trial.pause(0.3, 0.8)
@@ -41,33 +40,33 @@ async def partition_minority(trial: Trial) -> None:
     """Cuts a follower off. In every other round it then cuts every master off from all others."""
     names = sorted(trial.cluster.masters)
     for number in trial.rounds():
-        follower = await trial.cluster.follower()
-        trial.network.cut([follower], trial.others(follower))
+        follower = await trial.follower()
+        await trial.cluster.partition(follower, trial.others(follower))
         trial.fault(f"{follower}, which follows, is cut off")
         await trial.pause(0.5, 2.0)
         await trial.wait_for_write()
         if number % 2:
             # Without a majority no write may be acknowledged.
             for name in names:
-                trial.network.cut([name], trial.others(name))
+                await trial.cluster.partition(name, trial.others(name))
             trial.fault("all are cut off from all")
             await trial.pause(0.5, 1.5)
-        trial.network.heal()
+        await trial.cluster.heal(wait=False)
         trial.note("the network is healed")
         await trial.wait_for_write()
         await trial.pause(0.3, 0.8)
 
 
 async def unplug_leader(trial: Trial) -> None:
-    """Takes the leading master's link down, for masters, agents and clients."""
+    """Cuts the leading master off from masters, agents and clients."""
     for _ in trial.rounds():
         leader = await trial.cluster.leader()
-        trial.network.link(leader, up=False)
-        trial.fault(f"the link of {leader}, which leads, is down")
-        await trial.cluster.leader(among=trial.others(leader))
+        await trial.cluster.partition(leader)
+        trial.fault(f"{leader}, which leads, is unplugged")
+        await trial.cluster.leader()
         await trial.pause(0.5, 2.0)
-        trial.network.link(leader, up=True)
-        trial.note("the link is up")
+        await trial.cluster.heal(wait=False)
+        trial.note("the network is healed")
         await trial.wait_for_write()
         await trial.pause(0.3, 0.8)
 
@@ -80,7 +79,5 @@ SCENARIOS = (
         "a follower is cut off, then all masters from each other, but not from clients",
         partition_minority,
     ),
-    Scenario(
-        "leader-unplugged", "the leading master's link is down, for clients and agents too", unplug_leader
-    ),
+    Scenario("leader-unplugged", "the leading master is cut off from clients and agents too", unplug_leader),
 )

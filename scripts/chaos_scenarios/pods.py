@@ -2,22 +2,19 @@
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
-from orchestra.base.errors import ApiError, DeadlineExceeded, Expired, Unavailable
+from orchestra.base.errors import ApiError, Expired
 from orchestra.client import Client
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.testing import AsyncCluster
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX
-from orchestra_agent.runtime.spawner.linux import process_tags
-from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
-from scripts.chaos_scenarios.network import Network
-
-T = TypeVar("T")
+from scripts.chaos_scenarios.waiting import retry
 
 REPLICAS: Final = 4
 _UID: Final = b"CHAOS_POD_UID="
@@ -44,27 +41,8 @@ spec:
 """
 
 
-async def retry(act: Callable[[], Awaitable[T]]) -> T:
-    """Repeats a call until a master answers. On a busy machine the leader may change at any time.
-
-    Raises: ApiError, TimeoutError.
-    """
-    async with asyncio.timeout(READY_SECONDS):
-        while True:
-            try:
-                return await act()
-            except (Unavailable, DeadlineExceeded):
-                await asyncio.sleep(POLL_SECONDS)
-
-
-async def deploy(client: Client, nodes: int) -> None:
-    """Waits for `nodes` ready nodes, then creates the Deployment. Raises: ApiError, TimeoutError."""
-    async with asyncio.timeout(READY_SECONDS):
-        while True:
-            found = await retry(lambda: client.list(NODE))
-            if sum(map(is_ready, found.items)) >= nodes:
-                break
-            await asyncio.sleep(POLL_SECONDS)
+async def deploy(client: Client) -> None:
+    """Creates the Deployment. Raises: ApiError, TimeoutError."""
     (document,) = load_documents(_MANIFEST.encode(), "chaos").objects
     await retry(lambda: client.apply(document.obj))
 
@@ -115,20 +93,20 @@ def _describe(pod: Any) -> str:
     return f"{pod.metadata.name} {pod.status.phase} {ready}{deleting} on {pod.spec.nodeName}"
 
 
-async def check_processes(folders: Mapping[str, Path], pods: Mapping[str, str], seconds: float) -> list[str]:
+async def check_processes(cluster: AsyncCluster, pods: Mapping[str, str], seconds: float) -> list[str]:
     """Compares the containers' processes on all agents with the pods, for up to `seconds`.
 
-    folders: the agents' data directories. pods: nodes by uid. Returns the differences.
+    pods: nodes by uid. Returns the differences.
     """
     end = time.monotonic() + seconds
     while True:
-        wrong = await asyncio.to_thread(_wrong, folders, pods)
+        wrong = await asyncio.to_thread(_wrong, cluster, pods)
         if not wrong or time.monotonic() > end:
             return wrong
         await asyncio.sleep(0.1)
 
 
-async def check_addresses(client: Client, network: Network, seconds: float) -> list[str]:
+async def check_addresses(client: Client, cluster: AsyncCluster, seconds: float) -> list[str]:
     """Each node has a link for each of its pods' addresses, and no other. Waits up to `seconds` for that."""
     end = time.monotonic() + seconds
     while True:
@@ -137,7 +115,7 @@ async def check_addresses(client: Client, network: Network, seconds: float) -> l
         if len({pod.status.podIP for pod in found}) < len(found):
             wrong.append(f"two pods have one address: {sorted(pod.status.podIP for pod in found)}")
         for name in [node.metadata.name for node in (await retry(lambda: client.list(NODE))).items]:
-            with network.entered(name), Rtnetlink() as kernel:
+            with cluster.machine(name).network(), Rtnetlink() as kernel:
                 routed = {route.link: str(route.to[0]) for route in kernel.routes()}
                 links = [
                     routed.get(each.ifindex, each.name)
@@ -152,11 +130,11 @@ async def check_addresses(client: Client, network: Network, seconds: float) -> l
         await asyncio.sleep(0.1)
 
 
-def _wrong(folders: Mapping[str, Path], pods: Mapping[str, str]) -> list[str]:
+def _wrong(cluster: AsyncCluster, pods: Mapping[str, str]) -> list[str]:
     wrong = []
     running = set()
-    for node, folder in folders.items():
-        for pid in process_tags.leftovers(int((folder / "spawner.tag").read_text())):
+    for node in cluster.nodes:
+        for pid in cluster.machine(node).pids():
             uid = _pod_of(pid)
             if pods.get(uid) == node:
                 running.add(uid)

@@ -9,9 +9,8 @@ from pathlib import Path
 from orchestra.client import Client
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
-from scripts.chaos_scenarios import pods
-from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import POLL_SECONDS, READY_SECONDS, retry
 from tests.faulty_registry import FaultyRegistry, gzipped
 from tests.images import PATH, busybox, layer
 
@@ -20,12 +19,12 @@ _FILES = 2000
 
 async def interrupt_pulls(trial: Trial) -> None:
     """kill -9 of an agent within a download, and again around its end. Two pods check every file."""
-    name = sorted(trial.cluster.agents)[0]
-    agent = trial.cluster.agents[name]
+    name = trial.cluster.nodes[0]
+    machine = trial.cluster.machine(name)
     # On its own loopback a node takes plain HTTP.
-    with trial.network.entered(name):
+    with machine.network():
         listener = socket.create_server(("127.0.0.1", 0))
-    async with FaultyRegistry().serving(listener) as registry, trial.cluster.client() as client:
+    async with FaultyRegistry().serving(listener) as registry, trial.client() as client:
         for number in trial.rounds():
             shared = _checkable_layer(trial)
             size = len(gzipped(shared))
@@ -35,18 +34,18 @@ async def interrupt_pulls(trial: Trial) -> None:
             for each in names:
                 registry.push(f"{each}:1", [busybox(), shared, layer({"name": each})], {"Env": [PATH]})
                 await _create(client, each, name, f"{registry.address}/{each}:1")
-            await _until_arrived(trial.cluster.data_dir(name), stall)
-            await agent.kill()
+            await _until_arrived(machine.data_dir, stall)
+            kill = await trial.cluster.kill(name)
             trial.fault(f"kill -9 of {name} after {stall} of {size} bytes")
-            await agent.start()
+            await kill.undo(wait=False)
             async with asyncio.timeout(READY_SECONDS):
                 while len(registry.offsets(shared)) < 2:  # noqa: ASYNC110
                     await asyncio.sleep(POLL_SECONDS)
             registry.go_on.set()
             await trial.pause(0.0, 0.4)
-            await agent.kill()
+            kill = await trial.cluster.kill(name)
             trial.fault(f"kill -9 of {name} while it unpacks, or just after")
-            await agent.start()
+            await kill.undo(wait=False)
             for each in names:
                 if (phase := await _last_phase(client, each)) != "Succeeded":
                     trial.findings.violations.append(f"{each} has checked its files, and has {phase}")
@@ -65,9 +64,7 @@ def _checkable_layer(trial: Trial) -> bytes:
 async def _create(client: Client, name: str, node: str, image: str) -> None:
     container = {"name": "check", "image": image, "command": ["sha256sum", "-cs", "/sums"]}
     spec = {"nodeName": node, "restartPolicy": "Never", "containers": [container]}
-    await pods.retry(
-        lambda: client.apply(core.Pod(metadata={"name": name, "namespace": "default"}, spec=spec))
-    )
+    await retry(lambda: client.apply(core.Pod(metadata={"name": name, "namespace": "default"}, spec=spec)))
 
 
 async def _until_arrived(data_dir: Path, count: int) -> None:
@@ -84,9 +81,9 @@ async def _last_phase(client: Client, name: str) -> str:
     """Waits for the pod's end, and deletes it."""
     async with asyncio.timeout(READY_SECONDS):
         while True:
-            phase = (await pods.retry(lambda: client.get(POD, "default", name))).status.phase
+            phase = (await retry(lambda: client.get(POD, "default", name))).status.phase
             if phase in ("Succeeded", "Failed"):
-                await pods.retry(lambda: client.delete(POD, "default", name))
+                await retry(lambda: client.delete(POD, "default", name))
                 return phase
             await asyncio.sleep(POLL_SECONDS)
 

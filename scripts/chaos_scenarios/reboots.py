@@ -1,17 +1,13 @@
 """Machines that reboot while clients send requests to the others."""
 
 import asyncio
-import contextlib
-import os
-import signal
 from typing import Final
 
 from orchestra.objects.kinds import DEPLOYMENT, POD, SERVICE
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.pods.readiness import is_ready
-from scripts.chaos_scenarios import pods
-from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import POLL_SECONDS, READY_SECONDS, retry
 from scripts.harness.load import Load
 
 _NODE_PORT: Final = 30_080
@@ -45,52 +41,40 @@ spec:
 
 async def _deploy(trial: Trial) -> None:
     """Deploys a web server on every node, and waits until its pods are ready."""
-    async with trial.cluster.client() as client:
+    async with trial.client() as client:
         for document in load_documents(_MANIFESTS.encode(), "chaos").objects:
-            await pods.retry(lambda obj=document.obj: client.apply(obj))  # type: ignore[misc]
+            await retry(lambda obj=document.obj: client.apply(obj))  # type: ignore[misc]
         async with asyncio.timeout(READY_SECONDS):
             while True:
-                found = (await pods.retry(lambda: client.list(POD, "default", labels="app=asked"))).items
+                found = (await retry(lambda: client.list(POD, "default", labels="app=asked"))).items
                 nodes = {pod.spec.nodeName for pod in found if is_ready(pod)}
-                if len(found) == 4 and all(map(is_ready, found)) and len(nodes) == len(trial.cluster.agents):
+                if len(found) == 4 and all(map(is_ready, found)) and len(nodes) == len(trial.cluster.nodes):
                     return
                 await asyncio.sleep(POLL_SECONDS)
 
 
 async def _remove(trial: Trial) -> None:
-    async with trial.cluster.client() as client:
+    async with trial.client() as client:
         for kind in (SERVICE, DEPLOYMENT):
-            await pods.retry(lambda kind=kind: client.delete(kind, "default", "asked"))  # type: ignore[misc]
+            await retry(lambda kind=kind: client.delete(kind, "default", "asked"))  # type: ignore[misc]
 
 
 async def reboot(trial: Trial) -> None:
     """Stops an agent whose pods keep running, then cuts its machine's power for some seconds."""
-    for agent in trial.cluster.agents.values():
-        # As on a real machine, the pods must survive the agent's end.
-        await agent.terminate()
-        agent.words.remove("--stop-pods")
-        await agent.start()
-    # Pods are spread only over nodes that are ready.
-    await trial.wait_for_pods()
+    cluster = trial.cluster
     await _deploy(trial)
     for _ in trial.rounds():
-        names = sorted(trial.cluster.agents)
-        name = trial.rng.choice(names)
-        agent = trial.cluster.agents[name]
-        others = [(trial.network.address(other), _NODE_PORT) for other in names if other != name]
+        name = trial.rng.choice(cluster.nodes)
+        # Unlike `cluster.probe`, these clients are outside of the cluster, and use the node ports.
+        others = [(cluster.machine(other).address, _NODE_PORT) for other in cluster.nodes if other != name]
         async with Load(others, _CLIENTS, pause_seconds=0.02) as load:
             await trial.pause(0.5, 1.0)
-            await agent.terminate()
+            await cluster.terminate(name)
             await trial.pause(0.0, 0.5)
-            trial.network.link(name, up=False)
-            for pid in trial.network.processes(name):
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
-            trial.cluster.lose_network(name)
+            await cluster.power_off(name)
             trial.fault(f"{name} is rebooted")
             await trial.pause(3.0, 6.0)
-            trial.network.link(name, up=True)
-            await agent.start()
+            await cluster.heal(wait=False)
             await trial.wait_for_pods()
         tally = load.tally
         trial.findings.seen.append(f"{tally.answers.total()} answers")

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 
 from orchestra.client.credentials import find_credentials
 from orchestra.images.distribution.client import RegistryClient
@@ -10,9 +11,10 @@ from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.manifests import Descriptor
 from orchestra.images.oci.media_types import OCI_CONFIG, OCI_MANIFEST
-from scripts.chaos_scenarios.cluster import READY_SECONDS
+from scripts.chaos_scenarios.dialling import API_PORT, address_of
 from scripts.chaos_scenarios.members import POLL_SECONDS, has_vote
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import READY_SECONDS, retry, retry_command
 
 _PUSHERS = 3
 # By tag: the manifest's digest, and the blob.
@@ -20,7 +22,7 @@ Images = dict[str, tuple[str, Descriptor]]
 
 
 def _registry(trial: Trial, name: str) -> RegistryClient:
-    address = trial.cluster.api([name])
+    address = address_of(trial.cluster, name, API_PORT)
     return RegistryClient([master_endpoint(address, find_credentials(address).tls(address))])
 
 
@@ -40,7 +42,7 @@ async def _push_until_killed(trial: Trial, victim: str, images: Images, enough: 
                 await asyncio.sleep(POLL_SECONDS)
                 continue
             if len(images) == enough:
-                await trial.cluster.masters[victim].kill()
+                await trial.cluster.kill(victim)
 
 
 async def _pull_all(trial: Trial, name: str, images: Images) -> None:
@@ -59,7 +61,7 @@ async def lose_master(trial: Trial) -> None:
     cluster = trial.cluster
     images: Images = {}
     for number in trial.rounds():
-        victim = await (cluster.leader() if number % 2 else cluster.follower())
+        victim = await (cluster.leader() if number % 2 else trial.follower())
         enough = len(images) + trial.rng.randint(1, 5)
         async with asyncio.timeout(READY_SECONDS):
             await asyncio.gather(
@@ -69,10 +71,10 @@ async def lose_master(trial: Trial) -> None:
         await trial.wait_for_write()
         for name in trial.others(victim):
             await _pull_all(trial, name, images)
-        await cluster.retry_orchestra("member", "remove", victim)
-        await cluster.join(victim)
+        await retry_command(cluster, "member", "remove", victim)
+        await retry(partial(cluster.add_master, victim))
         await has_vote(trial, victim)
-        folder = cluster.data_dir(victim) / "registry/pieces"
+        folder = cluster.machine(victim).data_dir / "registry/pieces"
         missing = [folder / each for digest, blob in images.values() for each in (digest, blob.digest)]
         async with asyncio.timeout(READY_SECONDS):
             while missing:

@@ -15,9 +15,8 @@ from orchestra.client import Client
 from orchestra.hosts.local.process import descendants
 from orchestra.objects.kinds import SERVICE
 from orchestra_agent.runtime.spawner.linux.process_tags import program_of
-from scripts.chaos_scenarios.cluster import POLL_SECONDS, READY_SECONDS
-from scripts.chaos_scenarios.pods import retry
 from scripts.chaos_scenarios.trial import Scenario, Trial
+from scripts.chaos_scenarios.waiting import POLL_SECONDS, READY_SECONDS, restart_agent, retry
 from scripts.harness.services import PORT, TARGET_PORT, endpoint_slice, service
 from tests.conformance.netexec import ask, dial, pods_in
 from tests.conformance.networking import netexec
@@ -43,13 +42,13 @@ async def _becomes(look: Callable[[], object], wanted: object) -> None:
 
 async def cut_off(trial: Trial) -> None:
     """During each cut, the masters delete the Service that the node knows, and create another one."""
-    node = trial.network.address(_NODE)
-    both = set(trial.cluster.agents)
+    node = trial.cluster.machine(_NODE).address
+    both = set(trial.cluster.nodes)
 
     def from_pod(name: str) -> set[str]:
         return pods_in(dial(node, name, PORT, times=30))
 
-    async with trial.cluster.client() as client:
+    async with trial.client() as client:
         for name in both:
             pod = message(
                 netexec(name, name, ports=[{"containerPort": TARGET_PORT, "hostPort": TARGET_PORT}])
@@ -59,7 +58,7 @@ async def cut_off(trial: Trial) -> None:
         known, _ = await retry(partial(client.apply, service("web", app="web", type="NodePort")))
         await _becomes(partial(from_pod, "web"), both)
         for number in trial.rounds():
-            trial.network.cut([_NODE], trial.cluster.masters)
+            await trial.cluster.partition(_NODE, trial.cluster.masters)
             trial.fault(f"{_NODE} is cut off from all masters")
             old = known.metadata.name
             new = f"web-{number}"
@@ -75,7 +74,7 @@ async def cut_off(trial: Trial) -> None:
                 trial.findings.violations.append(f"during the cut {old} was answered by {sorted(answers)}")
             if both & await asyncio.to_thread(from_pod, new):
                 trial.findings.violations.append(f"the cut does not hold: {_NODE} knows {new}")
-            trial.network.heal()
+            await trial.cluster.heal(wait=False)
             await _becomes(partial(from_pod, new), both)
             await _becomes(partial(from_pod, old), {"gaierror"})
             await _becomes(lambda gone=known.spec.clusterIP: gone in _maps(trial), False)
@@ -95,8 +94,9 @@ async def _change_all(client: Client, port: int) -> None:
 
 
 def _maps(trial: Trial) -> Maps:
-    words = ["nsenter", f"--net={trial.network.namespace(_NODE)}", "nft", "-j", "list", "ruleset"]
-    items = json.loads(subprocess.run(words, check=True, capture_output=True).stdout)["nftables"]
+    with trial.cluster.machine(_NODE).network():
+        listing = subprocess.run(["nft", "-j", "list", "ruleset"], check=True, capture_output=True)
+    items = json.loads(listing.stdout)["nftables"]
     maps = {item["map"]["name"]: item["map"].get("elem", []) for item in items if "map" in item}
     found: Maps = {}
     for key, verdict in maps["services"]:
@@ -123,7 +123,7 @@ def half_done(maps: Maps, addresses: list[str]) -> Iterator[str]:
 
 async def kill_while_changing(trial: Trial) -> None:
     """Kills the agent at a moment when nft runs for it. Every second time it kills nft too."""
-    agent = trial.cluster.agents[_NODE]
+    machine = trial.cluster.machine(_NODE)
     port = 1000
     changing = True
 
@@ -134,7 +134,7 @@ async def kill_while_changing(trial: Trial) -> None:
             await _change_all(client, port)
             await trial.pause(0.0, 0.1)
 
-    async with trial.cluster.client() as client:
+    async with trial.client() as client:
         made = [await retry(partial(client.apply, service(f"moving-{at}"))) for at in range(_SERVICES)]
         addresses = [each.spec.clusterIP for each, _ in made]
         await _change_all(client, port)
@@ -142,18 +142,19 @@ async def kill_while_changing(trial: Trial) -> None:
         changes = asyncio.create_task(change())
         try:
             for number in trial.rounds():
-                nft = await asyncio.to_thread(_running_nft, agent.pid)
-                await agent.kill()
+                nft = await asyncio.to_thread(_running_nft, machine.pid)
+                kill = await trial.cluster.kill(_NODE)
                 if number % 2:
                     with contextlib.suppress(ProcessLookupError):
                         os.kill(nft, signal.SIGKILL)
                 trial.fault(f"kill -9 of {_NODE} in a transaction")
                 trial.findings.violations += half_done(await asyncio.to_thread(_maps, trial), addresses)
-                await agent.start()
                 # An agent's first transaction replaces the whole table; later ones change elements.
                 if number % 3:
-                    await agent.wait_for_log("agent started", READY_SECONDS)
+                    await restart_agent(trial.cluster, kill)
                     await trial.pause(0.3, 0.8)
+                else:
+                    await kill.undo(wait=False)
         finally:
             changing = False
             await changes

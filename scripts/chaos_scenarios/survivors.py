@@ -22,7 +22,7 @@ from orchestra.base.errors import AlreadyExists, ApiError, Expired, NotFound
 from orchestra.client import Client
 from orchestra.objects.kinds import POD
 from orchestra.pb import core
-from scripts.chaos_scenarios.pods import retry
+from scripts.chaos_scenarios.waiting import retry
 
 COUNTING: Final = 10
 RESTARTING: Final = 15

@@ -42,7 +42,7 @@ class Table:
             lines.append(f"  - and {len(row.violations) - VIOLATIONS_SHOWN} more")
         if row.violations:
             lines.append(f"  errors of failed calls: {row.whys}")
-            lines.append(f"  faults (story), logs and data directories: {row.logs}")
+            lines.append(f"  faults (story), diagnosis, logs and data directories: {row.logs}")
         return "\n".join(lines)
 
     def _cells(self, name: str, *cells: str) -> str:

@@ -10,16 +10,19 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.client import Client
+from orchestra.testing import AsyncCluster
 from scripts.chaos_scenarios import history, pods
 from scripts.chaos_scenarios.calls import CallLog, longest_gap
-from scripts.chaos_scenarios.cluster import READY_SECONDS, Cluster
+from scripts.chaos_scenarios.dialling import API_PORT, ETCD_PORT, address_of, create_user
 from scripts.chaos_scenarios.history import Findings
 from scripts.chaos_scenarios.leasing import TTL_SECONDS
-from scripts.chaos_scenarios.network import Network
+from scripts.chaos_scenarios.waiting import READY_SECONDS
 from scripts.chaos_scenarios.workload import Workload
 from tests.simulation.group.record import Violation
 
 AGENTS: Final = 2
+_AGENT_FLAGS: Final = ("--capacity=cpu=4,memory=4Gi,pods=110", "--max-container-restart-period=400ms")
 WARM_UP_SECONDS: Final = 0.7
 CONVERGE_SECONDS: Final = 120.0
 # A shorter history would prove little.
@@ -70,12 +73,20 @@ class Row:
 class Trial:
     """A running scenario: its cluster, clients and findings."""
 
-    def __init__(self, network: Network, folder: Path, seconds: float, seed: str, scenario: Scenario) -> None:
+    def __init__(self, folder: Path, seconds: float, seed: str, scenario: Scenario) -> None:
         self.rng = random.Random(seed)
-        self.network = network
         self.folder = folder
         grace = scenario.grace or (GRACE if scenario.same_pods else "")
-        self.cluster = Cluster(network, folder, AGENTS, grace, self.rng)
+        flags = [f"--etcd-listen=0.0.0.0:{ETCD_PORT}", *([f"--node-eviction-grace={grace}"] if grace else [])]
+        # Agents pull without the image cache, so that a scenario's registry sees each of their requests.
+        registries = folder / "registries.yaml"
+        registries.write_text("mirrors: {}\n")
+        self.cluster = AsyncCluster(
+            AGENTS, masters=3, data_dir=folder / "cluster", internet=False, master_flags=flags,
+            agent_flags=[*_AGENT_FLAGS, f"--registries={registries}"],
+        )  # fmt: skip
+        # After a violation, these save what would end with the cluster's machines.
+        self.evidence_savers: list[Callable[[], Awaitable[object]]] = []
         self.workloads = [Workload(self.cluster, seed)]
         self.findings = Findings()
         self.faults = 0
@@ -102,7 +113,7 @@ class Trial:
         self.note(what)
 
     def note(self, what: str) -> None:
-        """Writes a line to the file `story`, with the clock of the calls and of the programs' logs."""
+        """Writes a line to the file `story`, with the clock of the calls."""
         with (self.folder / "story").open("a") as story:
             story.write(f"{time.monotonic():.3f} {what}\n")
 
@@ -127,9 +138,23 @@ class Trial:
         """The other masters."""
         return [other for other in sorted(self.cluster.masters) if other != name]
 
+    async def follower(self) -> str:
+        """A random follower."""
+        return self.rng.choice(self.others(await self.cluster.leader()))
+
+    def client(self) -> Client:
+        """A client that chooses among the masters itself, and so meets their faults."""
+        server = ",".join(address_of(self.cluster, name, API_PORT) for name in self.cluster.masters)
+        return Client(server, deadline_seconds=10.0)
+
+    def crashes(self) -> list[str]:
+        """How masters and agents have ended by themselves."""
+        machines = map(self.cluster.machine, [*self.cluster.masters, *self.cluster.nodes])
+        return [machine.crash for machine in machines if machine.crash]
+
     async def wait_for_pods(self) -> None:
         """Waits until the wanted pods are there and ready. Raises: TimeoutError."""
-        async with self.cluster.client() as client:
+        async with self.client() as client:
             await pods.ready_pods(client, CONVERGE_SECONDS, allows_spares=True)
 
     @property
@@ -147,49 +172,58 @@ class Trial:
         return [workload.call_log for workload in self.workloads]
 
 
-async def run_trial(scenario: Scenario, network: Network, folder: Path, seconds: float, seed: int) -> Row:
-    """Runs a scenario. Never raises for a violation: the row has them."""
+def run_trial(scenario: Scenario, folder: Path, seconds: float, seed: int) -> Row:
+    """Runs a scenario in a new folder. Never raises for a violation: the row has them."""
     began = time.monotonic()
     row = Row(scenario.name)
-    trial = Trial(network, folder, seconds, f"{scenario.name} {seed}", scenario)
+    folder.mkdir()
+    trial = Trial(folder, seconds, f"{scenario.name} {seed}", scenario)
+    trial.note("the cluster starts")
     try:
-        await _run(scenario, trial, row)
-    except (OrchestraError, OSError, TimeoutError, Violation) as error:
-        row.violations.append(f"{type(error).__name__}: {error or 'it took too long'}")
-        row.violations += [f for program in trial.cluster.programs if (f := program.failure)]
-    finally:
-        network.heal()
-        await trial.cluster.stop()
-        row.violations += await _left(trial)
-        trial.note("the cluster is stopped")
+        # Each trial has its own event loop, because the loop's worker threads stay in the cluster's network.
+        with trial.cluster as cluster, cluster.network():
+            trial.note("the cluster is ready")
+            asyncio.run(_run_and_record(scenario, trial, row))
+    except OrchestraError as error:
+        row.violations.append(f"{type(error).__name__}: {error}")
+    trial.note("the cluster is stopped")
     row.faults = trial.faults
     row.checked = trial.findings.seen
-    row.violations = row.violations + trial.findings.violations
+    row.violations += trial.findings.violations
+    row.logs = str(folder) if row.violations else ""
     row.seconds = time.monotonic() - began
     return row
 
 
+async def _run_and_record(scenario: Scenario, trial: Trial, row: Row) -> None:
+    try:
+        await _run(scenario, trial, row)
+    except (OrchestraError, OSError, TimeoutError, Violation) as error:
+        row.violations.append(f"{type(error).__name__}: {str(error) or 'it took too long'}")
+        row.violations += trial.crashes()
+    if row.violations or trial.findings.violations:
+        for save in trial.evidence_savers:
+            await save()
+        (trial.folder / "diagnosis").write_text(await trial.cluster.diagnose())
+
+
 async def _run(scenario: Scenario, trial: Trial, row: Row) -> None:
     cluster = trial.cluster
-    trial.note("the cluster starts")
-    await cluster.start()
-    trial.note("a master leads")
-    async with cluster.client() as client:
-        await pods.deploy(client, len(cluster.agents))
+    await create_user(cluster, trial.folder / "client")
+    async with trial.client() as client:
+        await pods.deploy(client)
         trial.pods = await pods.ready_pods(client, CONVERGE_SECONDS)
     trial.note("the pods are ready")
     if scenario.pods_only:
         await scenario.damage(trial)
-        trial.network.heal()
-        await cluster.restart()
+        await cluster.heal(wait=False)
         await _check_pods(scenario, trial)
         return
     async with _working(trial, row):
         await asyncio.sleep(WARM_UP_SECONDS)
         await scenario.damage(trial)
         trial.note("everything heals")
-        trial.network.heal()
-        await cluster.restart()
+        await cluster.heal(wait=False)
         await trial.wait_for_write()
         await trial.wait_for_answers()
         workload = trial.workload
@@ -230,15 +264,14 @@ def _count(call_logs: Sequence[CallLog], since: float, row: Row) -> None:
 async def _check_pods(scenario: Scenario, trial: Trial) -> None:
     cluster = trial.cluster
     findings = trial.findings
-    async with cluster.client() as client:
+    async with trial.client() as client:
         found = await pods.ready_pods(client, CONVERGE_SECONDS)
-        findings.violations += await pods.check_addresses(client, trial.network, ORPHAN_SECONDS)
+        findings.violations += await pods.check_addresses(client, cluster, ORPHAN_SECONDS)
     if scenario.same_pods and found != trial.pods:
         lost = trial.pods.keys() - found.keys()
         findings.violations.append(f"{len(lost)} of {len(trial.pods)} pods were replaced: {sorted(lost)}")
-    folders = {name: cluster.data_dir(name) for name in cluster.agents}
-    findings.violations += await pods.check_processes(folders, found, ORPHAN_SECONDS)
-    findings.violations += [failure for program in cluster.programs if (failure := program.failure)]
+    findings.violations += await pods.check_processes(cluster, found, ORPHAN_SECONDS)
+    findings.violations += trial.crashes()
     findings.seen.append(f"{len(found)} pods")
 
 
@@ -247,7 +280,7 @@ async def _check_history(trial: Trial, workload: Workload) -> None:
     cluster = trial.cluster
     leader = await cluster.leader()
     end = time.monotonic() + LEASE_END_SECONDS
-    addresses = {name: cluster.etcd(name) for name in cluster.masters}
+    addresses = {name: address_of(cluster, name, ETCD_PORT) for name in cluster.masters}
     while left := await history.lease_keys(addresses[leader]):
         if time.monotonic() > end:
             findings.violations.append(f"{left} keys of leases without keep-alives are left")
@@ -260,17 +293,3 @@ async def _check_history(trial: Trial, workload: Workload) -> None:
     history.check_watches([watcher.watched for watcher in workload.watchers], record, resumed, findings)
     held = [held for holder in workload.holders for held in holder.held]
     history.check_leases(held, workload.call_log, findings)
-
-
-async def _left(trial: Trial) -> list[str]:
-    """Processes that have survived the end of the cluster. A killed process takes a moment to disappear."""
-    end = time.monotonic() + ORPHAN_SECONDS
-    while True:
-        left = [
-            f"process {pid} is left on {name}"
-            for name in (*trial.cluster.masters, *trial.cluster.agents)
-            for pid in trial.network.processes(name)
-        ]
-        if not left or time.monotonic() > end:
-            return left
-        await asyncio.sleep(0.1)

@@ -10,9 +10,10 @@ from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.kv.contract import WatchBatch
 from orchestra.store.mvcc.model import EventType
+from orchestra.testing import AsyncCluster
 from scripts.chaos_scenarios import wire
 from scripts.chaos_scenarios.calls import CallLog, Endpoint
-from scripts.chaos_scenarios.cluster import Cluster
+from scripts.chaos_scenarios.dialling import ETCD_PORT, address_of
 from tests.simulation.group.watches import Watched
 
 PREFIX: Final = b"chaos/"
@@ -32,7 +33,9 @@ async def next_of(stream: Call) -> pb.WatchResponse | None:
 class Watcher:
     """Watches the workload's keys from revision 1, with previous values."""
 
-    def __init__(self, name: str, cluster: Cluster, rng: random.Random, at: int, call_log: CallLog) -> None:
+    def __init__(
+        self, name: str, cluster: AsyncCluster, rng: random.Random, at: int, call_log: CallLog
+    ) -> None:
         self.watched = Watched(name, PREFIX, PREFIX_END, True, 1)
         self.resumed = 0
         self._cluster = cluster
@@ -50,10 +53,10 @@ class Watcher:
     async def run(self) -> None:
         """Watches until cancelled. Raises: Violation."""
         while True:
-            names = list(self._cluster.masters)
+            names = self._cluster.masters
             name = names[self._at % len(names)]
             self._at += 1
-            endpoint = Endpoint(self.watched.name, self._cluster.etcd(name), self._call_log)
+            endpoint = Endpoint(self.watched.name, address_of(self._cluster, name, ETCD_PORT), self._call_log)
             try:
                 await self._watch(endpoint)
             except CallError as error:

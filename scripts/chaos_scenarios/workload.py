@@ -6,8 +6,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Op, Put, Range, Txn
+from orchestra.testing import AsyncCluster
 from scripts.chaos_scenarios.calls import CallLog, Endpoint, NoAnswer
-from scripts.chaos_scenarios.cluster import Cluster
+from scripts.chaos_scenarios.dialling import ETCD_PORT, address_of
 from scripts.chaos_scenarios.leasing import LeaseHolder
 from scripts.chaos_scenarios.watching import Watcher
 
@@ -26,7 +27,7 @@ class Workload:
     generation: a prefix that tells its values from those of earlier workloads.
     """
 
-    def __init__(self, cluster: Cluster, seed: str, generation: str = "") -> None:
+    def __init__(self, cluster: AsyncCluster, seed: str, generation: str = "") -> None:
         self.call_log = CallLog()
         self.watchers: list[Watcher] = []
         self.holders: list[LeaseHolder] = []
@@ -53,7 +54,7 @@ class Workload:
         self._act(name, "writer", self._write)
         self._act(name, "comparer", self._compare)
         self._act(name, "reader", self._read)
-        endpoint = Endpoint(f"{name}/holder", self._cluster.etcd(name), self.call_log)
+        endpoint = Endpoint(f"{name}/holder", address_of(self._cluster, name, ETCD_PORT), self.call_log)
         holder = LeaseHolder(self._generation + name, endpoint, self.call_log, self._ending)
         self.holders.append(holder)
         self._actors.append((endpoint, asyncio.create_task(holder.run())))
@@ -65,7 +66,7 @@ class Workload:
         self, name: str, what: str, act: Callable[[Endpoint, random.Random, str, int], Awaitable[None]]
     ) -> None:
         client = f"{self._generation}{name}/{what}"
-        endpoint = Endpoint(client, self._cluster.etcd(name), self.call_log)
+        endpoint = Endpoint(client, address_of(self._cluster, name, ETCD_PORT), self.call_log)
 
         async def run() -> None:
             rng = self._rng(client)

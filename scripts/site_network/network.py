@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network
 from pathlib import Path
 
-from scripts.chaos_scenarios.network import CENTRE, Network, remove_namespace, run_ip, run_with_input
+from scripts.harness.network import CENTRE, Network, remove_namespace, run_ip, run_with_input
 from scripts.site_network import layout, slow_link
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine, Site

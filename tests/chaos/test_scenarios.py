@@ -1,6 +1,6 @@
 """A few scenarios of chaos, shortly; all of them for long: ./scripts/chaos."""
 
-import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -11,11 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from scripts.chaos_scenarios.network import sweep
 from tests.needs import needs_pod_network
+from tests.waiting import until_blocking
 
 ROOT = Path(__file__).resolve().parents[2]
-NETNS = Path("/run/netns")
 
 pytestmark = [
     needs_pod_network,
@@ -34,9 +33,21 @@ def _own_temporary_folder(monkeypatch: pytest.MonkeyPatch):
         yield
 
 
-def left_by(pid: int) -> list[Path]:
-    """Namespaces and folders of a run."""
-    return [*NETNS.glob(f"orch-chaos-{pid}-*"), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
+def processes_of(pid: int) -> list[int]:
+    """The masters, agents and machines of a run, which have their cluster's folder in their environment."""
+    folder = os.fsencode(f"={os.environ['TMPDIR']}/orchestra-chaos-{pid}-")
+    found = []
+    for path in Path("/proc").glob("[0-9]*/environ"):
+        # The process may have ended.
+        with contextlib.suppress(OSError):
+            if folder in path.read_bytes():
+                found.append(int(path.parent.name))
+    return found
+
+
+def left_by(pid: int) -> list[int | Path]:
+    """Processes and folders of a run."""
+    return [*processes_of(pid), *Path(os.environ["TMPDIR"]).glob(f"orchestra-chaos-{pid}-*")]
 
 
 # In CI, tests/mission kills a leader under load.
@@ -81,17 +92,11 @@ def test_pods_and_services_outlast_the_faults_of_their_node(scenario: str, fault
     assert left_by(chaos.pid) == []
 
 
-async def test_interrupted_it_leaves_nothing() -> None:
-    chaos = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed", stdout=asyncio.subprocess.PIPE
-    )
-    assert chaos.stdout is not None
-    # The table's head: there is a network, and masters are about to start.
-    assert await chaos.stdout.readline()
-    assert left_by(chaos.pid)
-    chaos.send_signal(signal.SIGINT)
-    async with asyncio.timeout(SECONDS):
-        assert await chaos.wait() == 130
+def test_interrupted_it_leaves_nothing() -> None:
+    with subprocess.Popen([sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed"]) as chaos:
+        until_blocking(lambda: processes_of(chaos.pid))
+        chaos.send_signal(signal.SIGINT)
+        assert chaos.wait(SECONDS) == 130
     assert left_by(chaos.pid) == []
 
 
@@ -102,14 +107,8 @@ def test_unknown_scenarios_are_refused() -> None:
     assert "unknown scenario: no-such" in done.stderr
 
 
-def test_what_a_dead_run_left_is_removed_by_the_next_one() -> None:
-    command = [sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as chaos:
-        assert chaos.stdout is not None
-        assert chaos.stdout.readline()
+def test_killed_it_leaves_no_process() -> None:
+    with subprocess.Popen([sys.executable, "-m", "scripts.chaos_scenarios", "leader-killed"]) as chaos:
+        until_blocking(lambda: processes_of(chaos.pid))
         chaos.kill()
-        # Its output is held open by the part inside, which ends by itself.
-        chaos.stdout.read()
-    assert left_by(chaos.pid)
-    assert any(f"-{chaos.pid}-" in name for name in sweep())
-    assert not list(NETNS.glob(f"orch-chaos-{chaos.pid}-*"))
+    until_blocking(lambda: not processes_of(chaos.pid))

@@ -19,7 +19,7 @@ from typing import Any
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
 from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
-from scripts.chaos_scenarios.network import Network
+from scripts.harness.network import Network
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from orchestra.security.auth.tokens import parse_join_string
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.access import load
 from tests.integration.access.fake_clock import FakeClock
 from tests.integration.access.secure_master import files_with

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.images import registry
 from tests.integration.clusters import PATIENT
 from tests.integration.compose.images import publish

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Self
 
-from scripts.chaos_scenarios.network import CENTRE, run_ip
+from scripts.harness.network import CENTRE, run_ip
 from scripts.site_network.layout import Lan, PublicMachine, Site, machines_of
 from scripts.site_network.network import SiteNetwork, router_of
 from tests.integration.fleet.machines import Machine, Machines

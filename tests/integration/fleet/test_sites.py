@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from scripts.installer.programs import TOOLS
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine
 from tests.integration.fleet.laptop import ROLLED_OUT, Laptop, Terminal, assert_bare

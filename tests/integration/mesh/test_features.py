@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from scripts.site_network.layout import CloudVm, Lan
 from tests.integration.edge.pebble import running
 from tests.integration.netns_cluster import until

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from orchestra_agent.network.kernel import netns
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.netns_cluster import NetnsCluster, until
 from tests.integration.network import as_nobody
 

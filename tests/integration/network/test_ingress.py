@@ -6,7 +6,7 @@ import signal
 import socket
 import ssl
 
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.linux import arp_ndp
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.lan import Lan, pod, service

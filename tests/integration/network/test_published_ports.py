@@ -14,7 +14,7 @@ from orchestra.objects.network.dns_aliases import DNS_ALIASES
 from orchestra.objects.network.published_ports import HOST_IP, HOST_PORTS_CLASS
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.start_order import DEPENDS_ON, SERVICE_LABEL, START_ORDER_GATE
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import ORCHESTRA, NetnsCluster, until
 from tests.integration.network import as_nobody

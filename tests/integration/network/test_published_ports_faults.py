@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from orchestra.objects.workloads.jobs import REPLACE_INTERRUPTED
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import until
 from tests.integration.network.test_published_ports import Cluster, Manifest, deployment, headless, published

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from orchestra.objects.syntax.documents import read_value
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.netns_cluster import NetnsCluster
 from tests.needs import needs_pod_network

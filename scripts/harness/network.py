@@ -1,11 +1,10 @@
-"""The network of a run: a namespace for every machine, and one for the bridge between them.
+"""A test network: a named namespace for every machine, and one for the bridge between them.
 
-Their names begin with orch-chaos-<pid>. They have no connection to the machine's own network.
+It has no connection to the machine's own network. Unlike `orchestra.testing`, it starts no master or agent.
 """
 
 import contextlib
 import os
-import re
 import signal
 import subprocess
 import time
@@ -14,10 +13,8 @@ from pathlib import Path
 
 from orchestra_agent.network.kernel import netns
 
-PREFIX = "orch-chaos"
 CENTRE = "net"
 _SUBNET = "10.77.0"
-_NAMES = re.compile(rf"^{PREFIX}-(\d+)-\w+$")
 _NETNS = Path("/run/netns")
 # How long a killed process may take to disappear.
 _DEATH_SECONDS = 10.0
@@ -26,7 +23,7 @@ _DEATH_SECONDS = 10.0
 class Network:
     """The namespaces of one run. The central one has the bridge and the clients, and is never cut off."""
 
-    def __init__(self, run: int, machines: Sequence[str], prefix: str = PREFIX) -> None:
+    def __init__(self, run: int, machines: Sequence[str], prefix: str) -> None:
         self._prefix = f"{prefix}-{run}"
         self._hosts = {name: f"{_SUBNET}.{number}" for number, name in enumerate(machines, 11)}
         # Machine -> the machines from which it drops all packets.
@@ -70,15 +67,14 @@ class Network:
         with open(self.namespace(machine)) as namespace, netns.entered(namespace.fileno()):
             yield
 
-    def cut(self, one: Iterable[str], other: Iterable[str], *, one_way: bool = False) -> None:
-        """Drops all packets between two groups of machines, or with `one_way` only those to the first."""
+    def cut(self, one: Iterable[str], other: Iterable[str]) -> None:
+        """Drops all packets between two groups of machines."""
         one = set(one)
         other = set(other)
         for name in one:
             self._drop_from(name, self._dropped[name] | other - {name})
-        if not one_way:
-            for name in other:
-                self._drop_from(name, self._dropped[name] | one - {name})
+        for name in other:
+            self._drop_from(name, self._dropped[name] | one - {name})
 
     def heal(self) -> None:
         """Ends all cuts."""
@@ -108,27 +104,6 @@ class Network:
             ["nsenter", f"--net={self.namespace(name)}", "nft", "-f", "-"], "\n".join(rules) + "\n"
         )
         self._dropped[name] = others
-
-
-def sweep() -> list[str]:
-    """Removes the namespaces of runs that have died. Returns their names."""
-    if not _NETNS.is_dir():
-        return []
-    left = []
-    for name in sorted(os.listdir(_NETNS)):
-        found = _NAMES.match(name)
-        if found and not _is_chaos_process(int(found[1])):
-            remove_namespace(name)
-            left.append(name)
-    return left
-
-
-def _is_chaos_process(pid: int) -> bool:
-    """Whether the pid still belongs to `./scripts/chaos`, and has not been reused by another program."""
-    try:
-        return b"scripts.chaos_scenarios" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except OSError:
-        return False
 
 
 def remove_namespace(namespace: str) -> None:
