@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-# The time that an interrupted step gets to clean up. `./scripts/chaos` may need two minutes.
+# The time that an interrupted step gets to clean up. A cluster on a busy machine may need two minutes.
 _CLEANUP_SECONDS = 150
 _POLL_SECONDS = 0.1
 # Interrupts a process group once its own input ends, which happens when the runner is killed.

@@ -1,6 +1,8 @@
 """Each fault of a test cluster has its effect, and its undo ends it."""
 
 import contextlib
+import os
+import signal
 import socket
 import time
 import urllib.request
@@ -9,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects.kinds import NODE, POD
-from orchestra.testing import Cluster, ClusterError, FaultError
+from orchestra.testing import Cluster, ClusterError, CommandError, FaultError
 from tests.needs import needs_pod_network
 from tests.waiting import until_blocking
 
@@ -110,6 +112,28 @@ def test_a_killed_agent_leaves_its_pods_running(cluster):
     assert pod_on(cluster, "n1").status.containerStatuses == before.status.containerStatuses
 
 
+def test_a_terminated_agent_ends_in_order_and_only_another_end_is_a_crash(cluster):
+    machine = cluster.machine("n1")
+    with cluster.terminate("n1"):
+        assert (machine.daemon.process.returncode, machine.crash) == (0, "")
+    with cluster.freeze("n1"):
+        with pytest.raises(FaultError, match="a frozen process does not handle SIGTERM"):
+            cluster.terminate("n1")
+        os.kill(machine.pid, signal.SIGKILL)
+        assert until_blocking(lambda: machine.crash).startswith("n1 ended by itself with code -9")
+    assert machine.crash == ""
+
+
+def test_a_program_runs_on_a_machine(cluster):
+    assert cluster.run_on("m2", "uname -n") == "m2\n"
+    with pytest.raises(CommandError, match="exited with 3: oops"):
+        cluster.run_on("n1", ["sh", "-c", "echo oops >&2; exit 3"])
+    with pytest.raises(ClusterError, match="no-such does not start on n1: No such file"):
+        cluster.run_on("n1", "no-such")
+    with pytest.raises(ClusterError, match=r"`sleep 1000` has not ended after 0\.1 s"):
+        cluster.run_on("n1", "sleep 1000", timeout=0.1)
+
+
 def test_a_power_cut_is_silent_and_its_undo_is_a_new_boot(cluster):
     boot = cluster.client.get(NODE, "", "n1").status.nodeInfo.bootID
     pids = cluster.machine("n1").pids()
@@ -192,9 +216,18 @@ def test_the_client_outlives_the_leader(cluster):
     assert probe.traffic.failed == 0
 
 
+def test_the_client_leaves_a_leader_in_the_minority(cluster):
+    leader = cluster.leader()
+    with cluster.partition(leader, [name for name in cluster.masters if name != leader]):
+        assert cluster.leader() != leader
+        assert len(cluster.client.list(NODE).items) == 2
+
+
 def test_mistakes_get_clear_errors(cluster):
     with pytest.raises(ValueError, match="no machine 'n9', only m1, m2, m3, n1, n2"):
         cluster.power_off("n9")
+    with pytest.raises(ValueError, match="no master 'n1'"):
+        cluster.discard_master("n1")
     with pytest.raises(ValueError, match="packet loss must be above 0%"):
         cluster.loss("n1", percent=0)
     with pytest.raises(ClusterError, match="has no Service wbe, only: kubernetes, web"):
