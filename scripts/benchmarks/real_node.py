@@ -27,7 +27,8 @@ from scripts.benchmarks.tools import install
 from scripts.installer.programs import search_path
 from tests.images import Registry, busybox, registry
 from tests.integration.kubernetes.kubectl import Kubectl
-from tests.integration.kubernetes.real_kubernetes import PAUSE, has_cgroup_v1, real_kubernetes
+from tests.integration.kubernetes.real_kubernetes import PAUSE, real_kubernetes
+from tests.integration.own_cgroups import has_cgroup_v1
 
 STARTS = 30
 COMMANDS = 30

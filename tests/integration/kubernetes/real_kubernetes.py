@@ -1,56 +1,63 @@
-"""Runs real Kubernetes: etcd, the three programs of the control plane, and a kubelet with containerd.
+"""Runs real Kubernetes: etcd, the three programs of the control plane, and kubelets with containerd.
 
-It has no kube-proxy, no DNS and no metrics-server. Its node needs root and cgroup v1, and its kubelet lets
-everybody in, so the caller must be in a network namespace of its own.
+It has no kube-proxy, no DNS and no metrics-server. Its nodes need root and cgroup v1. They share the
+caller's network namespace, and their kubelets let everybody in, so the caller must have one of its own.
 """
 
 import asyncio
 import contextlib
+import fcntl
 import json
 import os
 import secrets
 import subprocess
-from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+import aiohttp
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from orchestra.security.pki.keys import load_private, new_key
 from tests.integration.etcd_server import EtcdServer
 from tests.integration.kubernetes.kubectl import Kubectl
+from tests.integration.own_cgroups import has_cgroup_v1, joining, own_cgroups
 from tests.needs import require
-from tests.waiting import until, until_blocking
+from tests.waiting import Wait, until
 
 NODE = "n1"
 # The registry must have this image, whose program does nothing.
 PAUSE = "library/pause:1"
 _ADDRESS = "10.200.0.1"
-_PODS = "10.201.0.0/24"
-_CGROUPS = Path("/sys/fs/cgroup")
+_PODS = "10.201.0.0/16"
+# A benchmark times the start, which a longer pause would prolong.
+_POLL_SECONDS = 0.01
 # GOGC. Four times Go's default saves processor time, and costs memory.
 _GC_PERCENT = 400
 
-# It runs as process 1 of the node, whose containers end with it. Its arguments are a further command to run.
-_BOOT = f"""
-hostname {NODE}
+# It runs as process 1 of the node, whose containers end with it. Its arguments are the node's name, its
+# address, its folder, and a further command to run. The file `starting` is locked until the API is ready.
+_BOOT = """
+name=$1 address=$2 home=$3; shift 3
+hostname $name
 umount -l /sys; mount -t sysfs sysfs /sys; mount -t tmpfs tmpfs /sys/fs/cgroup
 for each in $(cut -d: -f2 /proc/self/cgroup); do
-  mount -m -t cgroup -o ${{each/name=/none,name=}} cgroup /sys/fs/cgroup/${{each#name=}}
+  mount -m -t cgroup -o ${each/name=/none,name=} cgroup /sys/fs/cgroup/${each#name=}
 done
 for each in /run /var/log; do mount -t tmpfs tmpfs $each; done
 # Its volumes are on the same file system as those of Orchestra's node.
-mkdir lib; mount --bind lib /var/lib
+mkdir $home/lib; mount --bind $home/lib /var/lib
 # The kubelet sets these for the whole kernel, so it gets copies.
-for each in vm/{{overcommit_memory,panic_on_oom}} kernel/{{panic,panic_on_oops,keys/root_max{{keys,bytes}}}};
+for each in vm/{overcommit_memory,panic_on_oom} kernel/{panic,panic_on_oops,keys/root_max{keys,bytes}};
 do
-  cat /proc/sys/$each >/run/${{each##*/}}; mount --bind /run/${{each##*/}} /proc/sys/$each
+  cat /proc/sys/$each >/run/${each##*/}; mount --bind /run/${each##*/} /proc/sys/$each
 done
 mount --make-rshared /
-containerd --config containerd.toml &
-until [ -S /run/containerd/containerd.sock ]; do sleep .1; done
-kubelet --kubeconfig kubeconfig --config kubelet.json --node-ip {_ADDRESS} &
+containerd --config $home/containerd.toml &
+flock --shared starting true
+until [ -S /run/containerd/containerd.sock ]; do sleep .01; done
+kubelet --kubeconfig kubeconfig --config $home/kubelet.json --node-ip $address &
 if (($#)); then "$@" & fi
 wait -n
 """
@@ -67,7 +74,7 @@ enable_unprivileged_icmp = true
 cni = {{bin_dir = "/usr/lib/cni", conf_dir = "{folder}/networks"}}
 registry = {{mirrors = {{"docker.io" = {{endpoint = ["http://{registry}"]}}}}}}
 """
-# An agent in the same network namespace has the usual port, 10250.
+# An agent in the same network namespace has the usual port, 10250. Further nodes count down from this one.
 KUBELET_PORT = 10240
 _KUBELET = {
     "apiVersion": "kubelet.config.k8s.io/v1beta1",
@@ -83,19 +90,9 @@ _KUBELET = {
     "kubeAPIQPS": 500,
     "kubeAPIBurst": 500,
     "makeIPTablesUtilChains": False,
-    "port": KUBELET_PORT,
+    "healthzPort": 0,
     "volumePluginDir": "/var/lib/flex",
 }
-_NETWORK = {
-    "cniVersion": "1.0.0",
-    "name": "pods",
-    "plugins": [{"type": "ptp", "ipam": {"type": "host-local", "subnet": _PODS}}],
-}
-
-
-def has_cgroup_v1() -> bool:
-    """Whether this machine has the control groups for which the node is set up."""
-    return (_CGROUPS / "memory/tasks").exists()
 
 
 def require_kubernetes() -> None:
@@ -103,31 +100,6 @@ def require_kubernetes() -> None:
     require("kubectl", "kube-apiserver", "etcd", "containerd", "/usr/lib/cni/ptp", "runc", "ip")
     if not has_cgroup_v1():
         pytest.skip("the node of real Kubernetes is set up for cgroup v1 only")
-
-
-@contextlib.contextmanager
-def _cgroups() -> Iterator[list[Path]]:
-    """Makes a cgroup below this process's own in each hierarchy, and removes it with all that is in it."""
-    name, made = f"kubelet-{secrets.token_hex(4)}", []
-
-    def remove() -> bool:
-        for top in made:
-            for each in sorted(top.glob("**/"), reverse=True):
-                each.rmdir()
-        return True
-
-    try:
-        for line in Path("/proc/self/cgroup").read_text().splitlines():
-            _, controllers, path = line.split(":", 2)
-            if controllers:
-                own = _CGROUPS / controllers.removeprefix("name=") / path.lstrip("/")
-                (own / name).mkdir()
-                made.append(own / name)
-                for setting in ("cpuset.cpus", "cpuset.mems") if controllers == "cpuset" else ():
-                    (own / name / setting).write_text((own / setting).read_text())
-        yield made
-    finally:
-        until_blocking(remove, what="the node's processes to end", retry_on=OSError)
 
 
 class Programs(contextlib.ExitStack):
@@ -183,8 +155,85 @@ class Programs(contextlib.ExitStack):
         # It writes the key after the certificate.
         await until(lambda: self.all_run() and (folder / "apiserver.key").exists())
         admin = Kubectl(folder, f"{host}:{port}", (folder / "apiserver.crt").read_bytes(), token)
-        await self.until_good(admin, "get --raw /readyz")
+        await self._until_ready(admin)
         return admin
+
+    async def _until_ready(self, admin: Kubectl) -> None:
+        headers = {"Authorization": f"Bearer {admin.token}"}
+        async with (
+            aiohttp.ClientSession(admin.url, headers=headers) as session,
+            Wait(lambda said: said == "ok", "kube-apiserver to be ready") as wait,
+        ):
+            while self.all_run():
+                try:
+                    async with session.get("/readyz", ssl=False) as answer:
+                        said = await answer.text()
+                except aiohttp.ClientError as error:
+                    said = repr(error)
+                if wait.is_over(said):
+                    return
+                await asyncio.sleep(_POLL_SECONDS)
+
+    def start_node(
+        self, index: int, registry: str, kubelet_settings: Mapping[str, object], program: Sequence[str]
+    ) -> None:
+        """Starts the node n1 for the index 0, and so on. Only n1 has its files in the folder itself."""
+        name = f"n{index + 1}"
+        home = self.folder / name if index else self.folder
+        plugin = {"type": "ptp", "ipam": {"type": "host-local", "subnet": f"10.201.{index}.0/24"}}
+        (home / "networks").mkdir(parents=True)
+        for file, text in {
+            "containerd.toml": _CONTAINERD.format(pause=PAUSE, folder=home, registry=registry),
+            "kubelet.json": json.dumps({**_KUBELET, "port": KUBELET_PORT - index, **kubelet_settings}),
+            "networks/pods.conflist": json.dumps(
+                {"cniVersion": "1.0.0", "name": "pods", "plugins": [plugin]}
+            ),
+        }.items():
+            (home / file).write_text(text)
+        address = f"10.200.0.{index + 1}"
+        subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lan"], check=True)
+        cgroups = self.enter_context(own_cgroups("kubelet"))
+        apart = ("--mount", "--uts", "--ipc", "--cgroup", "--pid", "--mount-proc", "--kill-child")
+        boot = ("bash", "-euc", _BOOT, "boot", name, address, name if index else ".", *program)
+        self.start(name if index else "node", *joining(cgroups), "unshare", *apart, *boot)
+
+
+@contextlib.asynccontextmanager
+async def starting_kubernetes(
+    folder: Path,
+    registry: str,
+    kubelet_settings: Mapping[str, object] | None = None,
+    node_program: Sequence[str] = (),
+    gc_percent: int = _GC_PERCENT,
+    nodes: int = 1,
+) -> AsyncIterator[tuple[Programs, Kubectl]]:
+    """Like `real_kubernetes`, but yields as soon as the API is ready and all other programs are started."""
+    with Programs(folder, gc_percent) as programs:
+        run = partial(subprocess.run, check=True)
+        run(["ip", "link", "add", "lan", "up", "type", "bridge"])
+        programs.callback(run, ["ip", "link", "delete", "lan"])
+        # A kubelet that finds no API would back off, so only containerd starts beside kube-apiserver.
+        with (folder / "starting").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            for index in range(nodes):
+                programs.start_node(index, registry, kubelet_settings or {}, node_program)
+            admin = await programs.start_api(_ADDRESS, 6443, "--kubelet-preferred-address-types=InternalIP")
+        common = (
+            "--kubeconfig=kubeconfig",
+            "--leader-elect=false",
+            "--secure-port=0",
+            "--kube-api-qps=500",
+            "--kube-api-burst=500",
+        )
+        own = (
+            "--root-ca-file=ca.crt",
+            "--service-account-private-key-file=key",
+            "--flex-volume-plugin-dir=flex",
+        )
+        ranges = ("--allocate-node-cidrs", f"--cluster-cidr={_PODS}")
+        programs.start("controllers", "kube-controller-manager", *common, *own, *ranges)
+        programs.start("scheduler", "kube-scheduler", *common)
+        yield programs, admin
 
 
 @contextlib.asynccontextmanager
@@ -200,38 +249,9 @@ async def real_kubernetes(
     `kubelet_settings` replace fields of the kubelet's configuration. `node_program` is a command that runs
     beside the kubelet, in the node's namespaces. `gc_percent` is the programs' GOGC.
     """
-    (folder / "networks").mkdir(parents=True)
-    for name, text in {
-        "containerd.toml": _CONTAINERD.format(pause=PAUSE, folder=folder, registry=registry),
-        "kubelet.json": json.dumps({**_KUBELET, **(kubelet_settings or {})}),
-        "networks/pods.conflist": json.dumps(_NETWORK),
-    }.items():
-        (folder / name).write_text(text)
-
-    with _cgroups() as cgroups, Programs(folder, gc_percent) as programs:
-        links = f"link add lan up type bridge\naddress add {_ADDRESS}/32 dev lan\n"
-        await asyncio.to_thread(subprocess.run, ["ip", "-batch", "-"], input=links.encode(), check=True)
-        admin = await programs.start_api(_ADDRESS, 6443, "--kubelet-preferred-address-types=InternalIP")
-        start, until_good = programs.start, partial(programs.until_good, admin)
-        common = (
-            "--kubeconfig=kubeconfig",
-            "--leader-elect=false",
-            "--secure-port=0",
-            "--kube-api-qps=500",
-            "--kube-api-burst=500",
-        )
-        own = (
-            "--root-ca-file=ca.crt",
-            "--service-account-private-key-file=key",
-            "--flex-volume-plugin-dir=flex",
-        )
-        ranges = ("--allocate-node-cidrs", f"--cluster-cidr={_PODS}")
-        start("controllers", "kube-controller-manager", *common, *own, *ranges)
-        start("scheduler", "kube-scheduler", *common)
-        enter = "".join(f"echo $$ >{each}/cgroup.procs; " for each in cgroups)
-        apart = ("--mount", "--uts", "--ipc", "--cgroup", "--pid", "--mount-proc", "--kill-child")
-        boot = ("bash", "-euc", _BOOT, "boot", *node_program)
-        start("node", "sh", "-ec", f'{enter} exec "$@"', "sh", "unshare", *apart, *boot)
+    starting = starting_kubernetes(folder, registry, kubelet_settings, node_program, gc_percent)
+    async with starting as (programs, admin):
+        until_good = partial(programs.until_good, admin)
         # It builds this document at the first request, which a busy machine does not answer in kubectl's
         # time.
         await until_good("explain configmap --output plaintext-openapiv2")
