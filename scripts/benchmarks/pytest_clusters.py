@@ -147,7 +147,9 @@ async def _until_nodes_are_ready(admin: Kubectl) -> None:
     async with (
         asyncio.timeout(WAIT_SECONDS),
         aiohttp.ClientSession(admin.url, headers={"Authorization": f"Bearer {admin.token}"}) as session,
-        session.get("/api/v1/nodes?watch=true", ssl=admin.tls, raise_for_status=True) as answer,
+        session.get(
+            "/api/v1/nodes?watch=true&resourceVersion=0", ssl=admin.tls, raise_for_status=True
+        ) as answer,
     ):
         async for line in answer.content:
             event = json.loads(line)
