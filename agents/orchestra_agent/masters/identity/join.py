@@ -11,9 +11,14 @@ Joining runs in a separate process for two reasons:
   out of it (see `tag_as_relay`), or else the user of a `kubectl port-forward` through the agent would get it.
 """
 
+import atexit
+import gc
 import sys
 
-from orchestra_agent.masters.identity.join_request import main
-
 if __name__ == "__main__":
+    # The node waits for this process, whose searches for cyclic garbage, also at exit, would gain nothing.
+    gc.disable()
+    atexit.register(gc.freeze)
+    from orchestra_agent.masters.identity.join_request import main
+
     sys.exit(main())
