@@ -31,8 +31,8 @@ NODE = "n1"
 PAUSE = "library/pause:1"
 _ADDRESS = "10.200.0.1"
 _PODS = "10.201.0.0/16"
-# A benchmark times the start, which a longer pause would prolong.
-_POLL_SECONDS = 0.01
+# A benchmark times the start. A longer pause would prolong it, and so would the load of more requests.
+_POLL_SECONDS = 0.04
 # GOGC. Four times Go's default saves processor time, and costs memory.
 _GC_PERCENT = 400
 

@@ -10,6 +10,7 @@ of those. Without root there are only files, and the processes that have kept TM
 """
 
 import contextlib
+import itertools
 import os
 import signal
 import subprocess
@@ -25,6 +26,8 @@ from tests.waiting import DEADLINE_SECONDS, until_blocking
 
 Kind = Literal["process", "mount", "cgroup", "nftables", "device", "file"]
 _POLL_SECONDS = 0.1
+# Ten times the default. Outside a cgroup, each of a cluster's sessions gets the default share: see sched(7).
+_CPU_WEIGHTS = {"cpu.shares": "10240", "cpu.weight": "1000"}
 # It holds the namespaces until its input ends. As under systemd, mounts propagate back from further ones.
 _HOLDER = "mount --make-rshared /; ip link set lo up; echo ready; read _"
 
@@ -132,6 +135,9 @@ def enclosure(folder: Path) -> Iterator[Enclosure]:
         if may_enter_namespaces():
             require("ip", "nft")
             cgroups = stack.enter_context(own_cgroups("enclosure"))
+            for top, (setting, weight) in itertools.product(cgroups, _CPU_WEIGHTS.items()):
+                if (top / setting).exists():
+                    (top / setting).write_text(weight)
             command = ["unshare", "--net", "--mount", "sh", "-ec", _HOLDER]
             pipe = subprocess.PIPE
             holder = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe))
