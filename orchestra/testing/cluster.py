@@ -255,11 +255,12 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
             self._client = SyncClient(self.server, credentials=self.credentials)
         return self._client
 
-    def _inject(self, spec: FaultSpec) -> Fault:
+    def _inject(self, spec: FaultSpec, graceful: bool = False) -> Fault:
         __tracebackhide__ = True
-        return Fault(*self._started(), spec)
+        return Fault(*self._started(), spec, graceful)
 
     run = _blocking(Operations.run)
+    run_on = _blocking(Operations.run_on)
     apply = _blocking(Operations.apply)
     load_image = _blocking(Operations.load_image)
     wait_ready = _blocking(Operations.wait_ready)
@@ -269,6 +270,7 @@ class Cluster(BaseCluster, FaultMethods[Fault]):
     leader = _blocking(Operations.leader)
     heal = _blocking(Operations.heal)
     add_master = _blocking(Operations.add_master)
+    discard_master = _blocking(Operations.discard_master)
     diagnose = _blocking(Operations.diagnose)
 
 
@@ -336,12 +338,13 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
             self._client = (client, loop.create_task(_close_when_cancelled(client)))
         return self._client[0]
 
-    def _inject(self, spec: FaultSpec) -> AsyncFault:
-        fault = AsyncFault(*self._started(), spec)
+    def _inject(self, spec: FaultSpec, graceful: bool = False) -> AsyncFault:
+        fault = AsyncFault(*self._started(), spec, graceful)
         self._faults = (*(each for each in self._faults if not each.was_awaited), fault)
         return fault
 
     run = _awaitable(Operations.run)
+    run_on = _awaitable(Operations.run_on)
     apply = _awaitable(Operations.apply)
     load_image = _awaitable(Operations.load_image)
     wait_ready = _awaitable(Operations.wait_ready)
@@ -351,6 +354,7 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
     leader = _awaitable(Operations.leader)
     heal = _awaitable(Operations.heal)
     add_master = _awaitable(Operations.add_master)
+    discard_master = _awaitable(Operations.discard_master)
     diagnose = _awaitable(Operations.diagnose)
 
 

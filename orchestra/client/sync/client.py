@@ -4,27 +4,29 @@ from collections.abc import Callable, Generator, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Self
 
+from orchestra.aio.rpc.grpcio.process_state import initialize_grpc
 from orchestra.client.client import Client
 from orchestra.client.connection import RETRY_SECONDS_DEFAULT, OpenChannel
 from orchestra.client.credentials import Credentials, find_credentials, find_server
 from orchestra.client.sync.loop_thread import LoopThread, current_loop_thread
-from orchestra.client.sync.streams import SyncExchange, SyncLogStream, SyncPortForward, SyncWatch
-from orchestra.client.sync.wrapping import Wrapper, blocking, iterating, read_in_thread, returning
-from orchestra.objects.kinds import Kind, ObjectOrAnyT
+from orchestra.client.sync.objects import SyncObjectCalls
+from orchestra.client.sync.streams import SyncExchange, SyncLogStream, SyncPortForward
+from orchestra.client.sync.wrapping import blocking, iterating, read_in_thread, returning
 from orchestra.pb.backups_v1_pb2 import ResticOutput, VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult
 
 if TYPE_CHECKING:
-    from orchestra.client.sync.services import SyncBackupLedgerCalls, SyncVpnCalls
+    from orchestra.client.sync.services import SyncBackupLedgerCalls, SyncFaultCalls, SyncVpnCalls
 
 
 class _GrpcioClient(Client):
     """A Client whose channels use grpcio's synchronous API."""
 
     def _channel_opener(self) -> OpenChannel:
-        from orchestra.aio.rpc.grpcio.threaded_channel import ThreadedChannel
+        initialize_grpc()
+        from orchestra.aio.rpc.grpcio.threaded_channel import open_threaded_channel
 
-        return ThreadedChannel
+        return open_threaded_channel
 
 
 class _ClientPerProcess:
@@ -39,7 +41,7 @@ class _ClientPerProcess:
         return self._clients.get(process) or self._clients.setdefault(process, self._create())
 
 
-class SyncClient(Wrapper[Client]):
+class SyncClient(SyncObjectCalls):
     """A `Client` for programs without asyncio. It has the same arguments, methods, retries and errors.
 
         with SyncClient("a:7070,b:7070") as client:
@@ -48,8 +50,8 @@ class SyncClient(Wrapper[Client]):
 
     Where `Client` needs `await`, `async for` or `async with`, this class needs nothing, `for` or `with`.
 
-    One client can serve all threads of a program, and the processes that it forks, which connect anew. Ctrl-C
-    cancels a call. A program may exit without `close()`.
+    One client can serve all threads of a program, and the processes that it forks, which connect again.
+    Ctrl-C cancels a call. A program may exit without `close()`.
 
     Callbacks such as `on_warning` run in a background thread, and must neither block nor make calls.
     """
@@ -101,6 +103,13 @@ class SyncClient(Wrapper[Client]):
         return SyncBackupLedgerCalls(lambda: self._wrapped().backups)
 
     @property
+    def faults(self) -> "SyncFaultCalls":
+        """The calls that inject faults and probe Services."""
+        from orchestra.client.sync.services import SyncFaultCalls
+
+        return SyncFaultCalls(lambda: self._wrapped().faults)
+
+    @property
     def vpn(self) -> "SyncVpnCalls":
         """The calls that manage the VPN for laptops and phones."""
         from orchestra.client.sync.services import SyncVpnCalls
@@ -110,23 +119,6 @@ class SyncClient(Wrapper[Client]):
     def now_ns(self) -> int:
         """The wall time of the master that answered last, in nanoseconds since the Unix epoch."""
         return self._wrapped().now_ns()
-
-    def watch(
-        self,
-        kind: Kind[ObjectOrAnyT] | str,
-        namespace: str = "",
-        *,
-        labels: str = "",
-        fields: str = "",
-        revision: int | None = None,
-        bookmarks: bool = False,
-    ) -> SyncWatch[ObjectOrAnyT]:
-        """Yields every change: `for event in client.watch("pods", "default")`. See `Client.watch`."""
-        return SyncWatch(
-            self._wrapped().watch(
-                kind, namespace, labels=labels, fields=fields, revision=revision, bookmarks=bookmarks
-            )
-        )
 
     def put_volume(self, volume: str, snapshot: str, chunks: Iterable[bytes]) -> None:
         """Uploads a volume's contents from a backup. See `Client.put_volume`."""
@@ -149,10 +141,6 @@ class SyncClient(Wrapper[Client]):
         return iterating(Client.run_restic_for)(self, target, read_in_thread(chunks))
 
     # client.py
-    get = blocking(Client.get)
-    list = blocking(Client.list)
-    patch = blocking(Client.patch)
-    delete = blocking(Client.delete)
     delete_collection = blocking(Client.delete_collection)
     get_scale = blocking(Client.get_scale)
     update_scale = blocking(Client.update_scale)
@@ -237,12 +225,6 @@ class SyncClient(Wrapper[Client]):
     pod_usage = blocking(Client.pod_usage)
     route_traffic = blocking(Client.route_traffic)
     access_log = blocking(Client.access_log)
-
-    # calls/writes.py
-    create = blocking(Client.create)
-    update = blocking(Client.update)
-    apply = blocking(Client.apply)
-    server_apply = blocking(Client.server_apply)
 
     # calls/kinds.py
     kinds = blocking(Client.kinds)
