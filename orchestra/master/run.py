@@ -18,7 +18,6 @@ from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.failover import FailoverGuard
-from orchestra.api.grpc.faults.contract import Masters
 from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
@@ -207,6 +206,7 @@ async def _assemble(
             add_metrics=parts.add_metrics,
             loop_monitor=loop_monitor,
             cluster_address=settings.cluster_address,
+            cluster_id=backend.cluster_id,
         )
         registry = _open_registry(backend, settings, stack)
         web = HttpDispatcher(backend, objects, registry, server=lambda: server)
@@ -241,9 +241,6 @@ async def _assemble(
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         server.add_vpn(gate)
-        server.faults.masters = Masters(
-            settings.name, backend.cluster_id, backend.members, backend.live_addresses
-        )
         parts.changes = changes
         parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects

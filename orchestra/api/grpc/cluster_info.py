@@ -54,6 +54,8 @@ class MasterInfo:
     loop_monitor: "LoopMonitor | None" = None
     # One HOST:PORT for all masters, such as a virtual IP, at which clients can connect. "" if there is none.
     cluster_address: str = ""
+    # Returns the id of the store, which a restore from a backup changes.
+    cluster_id: Callable[[], str] = field(default=lambda: "")
 
 
 class ClusterService:

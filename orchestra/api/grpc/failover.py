@@ -18,10 +18,11 @@ from orchestra.base.errors import Unavailable
 from orchestra.store.replication.health import GroupContact
 
 # These methods need no other master, and operators use them to find out what is wrong.
-# Undo may end the very fault that cuts this master off.
+# The last two may be about the very fault that cuts this master off.
 _ALWAYS_SERVED: Final = (
     "/orchestra.api.v1.Cluster/Version",
     "/orchestra.api.v1.Cluster/Members",
+    "/orchestra.faults.v1.Faults/Get",
     "/orchestra.faults.v1.Faults/Undo",
 )
 _WATCH: Final = "/orchestra.api.v1.Objects/Watch"

@@ -125,7 +125,7 @@ class ApiServer:
         add(BACKUP_LEDGER, self.backup_ledger)
         self.sites = SitesService(self._agents, self._forwarding)
         add(SITES, self.sites)
-        self.faults = FaultsService(objects, self._agents, self._forwarding)
+        self.faults = FaultsService(objects, self._agents, self._forwarding, info, members)
         add(FAULTS, self.faults)
         add(FAULT_HOLDERS, self.faults)
         add(

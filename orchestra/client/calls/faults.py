@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 # These calls wait for the affected machine, for which the usual timeout is too short.
 _CHANGE_SECONDS = 60.0
 # A master that is silent for this long may be the one that the fault has hit.
-_GET_SECONDS = 2.5
+_GET_SECONDS = 3.0
 
 
 def _faults(endpoint: Endpoint) -> "FaultsAsyncStub":

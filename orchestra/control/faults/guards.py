@@ -35,6 +35,14 @@ def severity_of(spec: FaultSpec) -> float:
     return spec.loss / HEAVY_LOSS if spec.kind == FaultSpec.LOSS else CUT
 
 
+def is_cut_off(party: str, effects: Sequence[Effect]) -> bool:
+    """Whether a party is stopped, or partitioned from everybody."""
+    return any(
+        party in each.stopped or (party in each.side and not each.peers and each.severity >= CUT)
+        for each in effects
+    )
+
+
 class Outlook:
     """The cluster under some faults."""
 
@@ -74,10 +82,6 @@ class Outlook:
     def has_quorum(self) -> bool:
         """Whether a master can lead, and clients can reach it."""
         return any(self._severity(each, "") < 1 for each in self._leaders)
-
-    def is_cut_off(self, party: str) -> bool:
-        """Whether a party is stopped, or has lost its links to everybody."""
-        return party in self._stopped or self._severity(party, "") >= CUT
 
     def is_lost(self, node: str) -> bool:
         """Whether a node's agent has no session. Any master that could lead can relay one."""
@@ -129,7 +133,7 @@ def _quorum_danger(before: Outlook) -> str:
     consequence = "pods keep running, but the API does not answer and nothing is repaired until it ends"
     if len(before.voters) == 1:
         return f"takes away the only master: {consequence}"
-    away = [each for each in before.voters if each not in before.running or before.is_cut_off(each)]
+    away = [each for each in before.voters if each not in before.running]
     names = abbreviate_names([each.removeprefix("master/") for each in away])
     already = f" ({names} {'is' if len(away) == 1 else 'are'} away already)" if away else ""
     return f"leaves the {len(before.voters)} masters without a majority{already}: {consequence}"

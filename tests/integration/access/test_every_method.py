@@ -74,6 +74,8 @@ async def test_only_health_answers_without_credentials(tmp_path, how):
     assert others == {
         *((path, Code.OK) for path in HEALTH),
         (LOGIN, Code.INVALID_ARGUMENT),
+        # Its credential is the secret of a fault, in the request.
+        ("/orchestra.faults.v1.FaultHolders/Report", Code.PERMISSION_DENIED),
         *((path, Code.UNIMPLEMENTED) for path in SIGN_IN),
     }
 

@@ -187,7 +187,9 @@ async def _connected(family: int, address: Any) -> socket.socket:
         if Dialling.mark:
             dialled.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, Dialling.mark)
         if Dialling.loopback_source and address[0].startswith("127."):
-            dialled.setsockopt(socket.IPPROTO_IP, _BIND_ADDRESS_NO_PORT, 1)
+            # The option only saves ports, and some sandboxes lack it.
+            with contextlib.suppress(OSError):
+                dialled.setsockopt(socket.IPPROTO_IP, _BIND_ADDRESS_NO_PORT, 1)
             dialled.bind((Dialling.loopback_source, 0))
         await asyncio.get_running_loop().sock_connect(dialled, address)
     except BaseException:

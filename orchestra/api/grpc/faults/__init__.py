@@ -13,7 +13,8 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.faults.contract import Masters
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.members import Members
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import NotSupported
 from orchestra.pb import faults_v1_holders_pb2 as holders_pb
@@ -35,10 +36,9 @@ async def _refuse(command: bytes) -> bytes:
 
 
 class FaultsService:
-    # Set when the master is assembled.
-    masters: Masters
-
-    def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
+    def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding, info: MasterInfo, members: Members | None) -> None:
+        self._info = info
+        self._members = members
         self._objects = objects
         self._agents = agents
         self._forwarding = forwarding
@@ -55,7 +55,7 @@ class FaultsService:
         from orchestra.api.grpc.faults.holders import Holders
 
         if self._loaded is None:
-            self._loaded = Holders(self._objects.store, self.masters.cluster_id, self._objects.clock)
+            self._loaded = Holders(self._objects.store, self._info.cluster_id, self._objects.clock)
         return self._loaded
 
     async def Inject(self, request: pb.InjectRequest, context: Context) -> pb.Fault | bytes:
@@ -71,7 +71,7 @@ class FaultsService:
 
         daemons = Daemons(hub, self._forwarding, self.execute_here)
         via = str(dict(context.invocation_metadata()).get(FORWARDED_BY, ""))
-        return await Injection(store, self.masters, daemons, hub.informers, via).run(request)
+        return await Injection(store, self._info, self._members, daemons, hub.informers, via).run(request)
 
     async def Get(self, request: pb.GetRequest, context: Context) -> pb.Fault:
         return await (await self._holders()).get(request.id)

@@ -5,6 +5,7 @@ import contextlib
 import hashlib
 import hmac
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from typing import Final
 
 from orchestra.aio.waiting import first_of
@@ -43,23 +44,41 @@ def audit_request(fault_id: str, request: InjectRequest) -> None:
     _audit(fault_id, ", ".join([f"{describe(request.spec)} for {request.duration_ms / 1000:g} s", *chosen]))
 
 
+def _cut_off() -> Unavailable:
+    message = "this master reaches neither a majority of the masters nor the fault's machine"
+    return Unavailable(message, retry_after_ms=100, not_done=True)
+
+
+@dataclass
+class _Holder:
+    """A holder that has called this master."""
+
+    # Its furthest report, which may not be in the store yet.
+    report: pb.HolderReport
+    # Set when this master is asked to undo the fault.
+    wants_undo: asyncio.Event = field(default_factory=asyncio.Event)
+
+
 class Holders:
     def __init__(self, store: Store, cluster_id: Callable[[], str], clock: Clock) -> None:
         self.store = FaultStore(store, cluster_id, clock)
-        # For each fault whose holder has called this master: whether this master was asked to undo it.
-        self._wants_undo: dict[str, asyncio.Event] = {}
+        self._heard: dict[str, _Holder] = {}
 
     async def report(self, report: pb.HolderReport) -> pb.HolderReply:
         """Its caller is not authenticated, so only the right secret gets further than a local read."""
         store = self.store
-        if report.cluster != store.cluster_id():
+        if report.cluster not in ("", store.cluster_id()):
+            # The store has been restored from a backup since the fault began.
             return pb.HolderReply(is_stored=True, undo=True)
         known = await store.read(is_local=True)
         record = records.find(known, report.id)
         if record is None or not hmac.compare_digest(record.secret_hash, hash_of(report.secret)):
             raise Forbidden("this master knows no fault with this id and secret")
-        self._wants_undo = {key: event for key, event in self._wants_undo.items() if records.find(known, key)}
-        wants_undo = self._wants_undo.setdefault(report.id, asyncio.Event())
+        self._heard = {key: each for key, each in self._heard.items() if records.find(known, key)}
+        holder = self._heard.setdefault(report.id, _Holder(report))
+        if report.stage >= holder.report.stage:
+            holder.report = report
+        wants_undo = holder.wants_undo
 
         def must_end(current: pb.Records) -> bool:
             found = records.find(current, report.id)
@@ -93,13 +112,20 @@ class Holders:
     async def get(self, fault_id: str) -> Fault:
         store = self.store
 
-        def view(current: pb.Records) -> Fault:
-            return records.view(records.get(current, fault_id), store.now_ms())
+        def is_decided(current: pb.Records) -> bool:
+            record = records.find(current, fault_id)
+            return record is None or records.view(record, store.now_ms()).state != Fault.STARTING
 
-        if view(await store.read()).state == Fault.STARTING:
-            await store.wait(lambda current: view(current).state != Fault.STARTING, _GET_SECONDS)
-        # A master that the fault has cut off must not answer from its own copy.
-        return view(await store.read())
+        known = await store.wait(is_decided, _GET_SECONDS)
+        try:
+            known = await asyncio.wait_for(store.read(), _GET_SECONDS)
+        except (TimeoutError, StoreUnavailable):
+            if fault_id not in self._heard:
+                raise _cut_off() from None
+        record = records.get(known, fault_id)
+        if fault_id in self._heard and record.stage > pb.STAGE_ORDERED:
+            records.apply_report(record, self._heard[fault_id].report, store.now_ms())
+        return records.view(record, store.now_ms())
 
     async def undo(self, fault_id: str) -> Fault:
         store = self.store
@@ -115,14 +141,13 @@ class Holders:
         if (record := records.find(await store.read(is_local=True), fault_id)) is not None:
             _audit(fault_id, describe(record.fault.spec))
         while True:
-            if fault_id in self._wants_undo:
-                self._wants_undo[fault_id].set()
+            if fault_id in self._heard:
+                self._heard[fault_id].wants_undo.set()
             try:
                 await asyncio.wait_for(store.update(request_undo), _STORE_SECONDS)
             except (TimeoutError, StoreUnavailable):
-                if fault_id not in self._wants_undo:
-                    message = "this master reaches neither a majority of the masters nor the fault's machine"
-                    raise Unavailable(message, retry_after_ms=100, not_done=True) from None
+                if fault_id not in self._heard:
+                    raise _cut_off() from None
             fault = view(await store.wait(lambda current: records.is_over(view(current)), _GET_SECONDS))
             if records.is_over(fault):
                 return fault

@@ -2,9 +2,11 @@
 
 import asyncio
 import secrets
+from collections.abc import Sequence
 from typing import Final
 
-from orchestra.api.grpc.faults.contract import Masters
+from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.faults.daemons import Daemons, or_error
 from orchestra.api.grpc.faults.holders import audit_request, hash_of
 from orchestra.base.errors import (
@@ -37,13 +39,14 @@ class Injection:
     """`via` is the master that has forwarded the call, or ""."""
 
     def __init__(
-        self, store: FaultStore, masters: Masters, daemons: Daemons, informers: Informers, via: str
+        self, store: FaultStore, info: MasterInfo, members: Members | None, daemons: Daemons, informers: Informers, via: str
     ) -> None:
         self._store = store
-        self._masters = masters
+        self._info = info
+        self._members = members
         self._daemons = daemons
         self._informers = informers
-        self._path = {master_party(masters.own_name), master_party(via)}
+        self._path = {master_party(info.name), master_party(via)}
         # Why a master has not described itself, by its name.
         self._errors: dict[str, ApiError] = {}
 
@@ -55,13 +58,13 @@ class Injection:
         known = await self._store.read()
         earlier = records.find(known, fault_id)
         if is_for_leader:
-            request.spec.master = earlier.fault.spec.master if earlier else self._masters.own_name
+            request.spec.master = earlier.fault.spec.master if earlier else self._info.name
         audit_request(fault_id, request)
         if earlier is not None:
             if earlier.fault.spec != request.spec:
                 raise AlreadyExists(f"another fault has the id {fault_id}", kind="faults", name=fault_id)
             return records.view(earlier, self._store.now_ms())
-        cluster = await self._cluster()
+        cluster = await self._cluster(known)
         daemons = await self._describe_machine(request.spec, cluster, known)
         plan = plans.plan_fault(request.spec, cluster, daemons, spare_master=request.spare_master)
         secret = secrets.token_bytes(32)
@@ -152,7 +155,7 @@ class Injection:
         role, _, name = party.partition("/")
         if role == "node":
             return await self._daemons.tell_agent(name, command)
-        address = None if name == self._masters.own_name else cluster.masters[name].api_address
+        address = None if name == self._info.name else cluster.masters[name].api_address
         return await self._daemons.tell_master(address, command)
 
     async def _describe_machine(
@@ -160,9 +163,9 @@ class Injection:
     ) -> dict[str, pb.Daemon]:
         """Returns the target's daemon, and the others on its machine that could carry out the fault."""
         target = plans.target_of(spec, cluster)
-        if spec.master != self._masters.own_name:
+        if spec.master != self._info.name:
             for record in records.active_records(known, self._store.now_ms()):
-                if guards.Outlook(cluster, [record.effect]).is_cut_off(target):
+                if guards.is_cut_off(target, [record.effect]):
                     raise records.out_of_reach(target, record.fault)
         daemons = {master_party(it.name): it.daemon for it in cluster.masters.values() if it.daemon}
         if spec.node:
@@ -179,12 +182,14 @@ class Injection:
                     daemons[party] = answer
         return daemons
 
-    async def _cluster(self) -> Cluster:
-        members = self._masters.members
+    async def _cluster(self, known: pb.Records) -> Cluster:
+        members = self._members
         if members is None:
             masters = await self._masters_on_etcd()
         else:
-            masters = await asyncio.gather(*map(self._member, members.list_members().members))
+            effects = [each.effect for each in records.active_records(known, self._store.now_ms())]
+            listed = members.list_members().members
+            masters = await asyncio.gather(*(self._member(each, effects) for each in listed))
         return Cluster(
             {each.name: each for each in masters},
             {each.metadata.name: each for each in self._informers.of(NODE).list()},
@@ -193,10 +198,10 @@ class Injection:
             classes=self._informers.of(STORAGE_CLASS).list(),
         )
 
-    async def _member(self, member: ClusterMember) -> Master:
+    async def _member(self, member: ClusterMember, effects: Sequence[pb.Effect]) -> Master:
         name = member.name or member.id
-        is_own = name == self._masters.own_name
-        is_up = is_own or member.active
+        is_own = name == self._info.name
+        is_up = is_own or (member.active and not guards.is_cut_off(master_party(name), effects))
         daemon = None
         if is_own or (is_up and member.api_address):
             address = None if is_own else member.api_address
@@ -211,7 +216,7 @@ class Injection:
 
     async def _masters_on_etcd(self) -> list[Master]:
         """Only the masters themselves know their names there, so those that do not answer are left out."""
-        addresses = [None, *await self._masters.live_addresses()]
+        addresses = [None, *await self._info.live_addresses()]
         answers = await asyncio.gather(
             *(or_error(self._daemons.tell_master(each, _DESCRIBE, _DESCRIBE_SECONDS)) for each in addresses)
         )
