@@ -163,7 +163,10 @@ class TestAsRoot:
                 lambda it: it.leader not in ("", fault.spec.master),
                 retry_on=(ApiError,),
             )
-            await until(client.faults.list, lambda faults: (faults[-1].id, faults[-1].state) == (fault.id, Fault.ACTIVE))
+            await until(
+                client.faults.list,
+                lambda faults: (faults[-1].id, faults[-1].state) == (fault.id, Fault.ACTIVE),
+            )
             with pytest.raises(
                 PreconditionFailed, match=rf"\({fault.spec.master} is away already\).*--allow-quorum-loss"
             ):

@@ -36,7 +36,14 @@ async def _refuse(command: bytes) -> bytes:
 
 
 class FaultsService:
-    def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding, info: MasterInfo, members: Members | None) -> None:
+    def __init__(
+        self,
+        objects: ObjectStore,
+        agents: AgentsService,
+        forwarding: Forwarding,
+        info: MasterInfo,
+        members: Members | None,
+    ) -> None:
         self._info = info
         self._members = members
         self._objects = objects

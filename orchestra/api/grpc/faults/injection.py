@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.faults.daemons import Daemons, or_error
 from orchestra.api.grpc.faults.holders import audit_request, hash_of
+from orchestra.api.grpc.members import Members
 from orchestra.base.errors import (
     AlreadyExists,
     ApiError,
@@ -39,7 +39,13 @@ class Injection:
     """`via` is the master that has forwarded the call, or ""."""
 
     def __init__(
-        self, store: FaultStore, info: MasterInfo, members: Members | None, daemons: Daemons, informers: Informers, via: str
+        self,
+        store: FaultStore,
+        info: MasterInfo,
+        members: Members | None,
+        daemons: Daemons,
+        informers: Informers,
+        via: str,
     ) -> None:
         self._store = store
         self._info = info
