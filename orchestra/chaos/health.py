@@ -23,7 +23,7 @@ class ClusterState:
 
     @property
     def active_masters(self) -> list[str]:
-        return sorted(each.name for each in self.masters if each.active or each.leader)
+        return sorted(each.name for each in self.masters if _is_active(each))
 
     @property
     def running_applications(self) -> dict[str, Application]:
@@ -34,6 +34,11 @@ class ClusterState:
     def redundant_volumes(self) -> set[str]:
         mirrored = filter(volumes.is_mirrored, self.inventory.volumes)
         return {each.metadata.name for each in mirrored if not why_not_redundant(each)}
+
+
+def _is_active(master: ClusterMember) -> bool:
+    # Only the leader sets `active`. A follower knows only its own connections.
+    return master.active if master.HasField("active") else master.started and not master.unreached
 
 
 def unrecovered(before: ClusterState, now: ClusterState) -> dict[str, str]:

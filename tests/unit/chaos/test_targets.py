@@ -9,9 +9,9 @@ from orchestra.pb.faults_v1_pb2 import FaultSpec
 from tests.unit.chaos.clusters import web
 
 MASTERS = [
-    ClusterMember(name="n1", leader=True),
+    ClusterMember(name="n1", started=True),
     ClusterMember(name="m2", active=True, api_address="192.0.2.2:7070"),
-    ClusterMember(name="m3", active=False),
+    ClusterMember(name="m3", started=True, unreached=True),
 ]
 STATE = ClusterState.of(web("n3", "n2", "n3"), MASTERS)
 
