@@ -12,9 +12,11 @@ from orchestra.chaos.health import ClusterState
 from orchestra.chaos.weaknesses import Weakness, can_fail_over
 from orchestra.objects.faults.traffic import Outage
 from orchestra.objects.pods.fencing import needs_lease
+from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.temporary_replicas import is_silent_original
 
-# A node returns once nothing has changed for this long. A temporary replica is created well within it.
+# A node returns once nothing has changed for this long.
 STABLE_SECONDS: Final = 3.0
 
 
@@ -124,13 +126,15 @@ def without_ready_pods(before: ClusterState, now: ClusterState, away: str) -> se
 
 def may_recover_alone(application: Application, inventory: Inventory, away: str) -> bool:
     """Whether an unavailable application can be expected back within a minute or two, without its node."""
+    has_no_room = any(map(unscheduled_message, application.pods))
     for pod in application.pods:
-        if pod.spec.nodeName != away:
-            if pod.spec.nodeName and not is_ready(pod):
-                return True
-        elif needs_lease(pod):
-            return True
         if any(map(can_fail_over, inventory.volumes_of(pod))):
+            return True
+        if pod.spec.nodeName == away:
+            # A pod that still counts as ready has not been dealt with yet.
+            if is_ready(pod) or needs_lease(pod) or (is_silent_original(pod) and not has_no_room):
+                return True
+        elif not is_ready(pod) and not unscheduled_message(pod):
             return True
     return False
 

@@ -17,7 +17,8 @@ from orchestra.chaos.turns import (
 from orchestra.chaos.weaknesses import weaknesses_of
 from orchestra.objects import volumes
 from orchestra.objects.faults.traffic import Outage
-from orchestra.objects.temporary_replicas import STANDS_IN_FOR
+from orchestra.objects.pods.readiness import NODE_NOT_READY
+from orchestra.objects.temporary_replicas import NODE_SILENT, STANDS_IN_FOR, mark_replaceable
 from orchestra.pb.api_v1_pb2 import ClusterMember
 from tests.unit.chaos.clusters import node, pod, web, web_with_claim
 
@@ -97,13 +98,22 @@ def test_outages_before_the_fault_do_not_count():
 
 
 def test_a_node_stays_away_only_for_what_may_recover_without_it():
-    def may_recover(inventory):
+    def may_recover(inventory, *others, is_replaceable=False):
+        status = inventory.pods[0].status
+        status.conditions[0].status = "False"
+        status.conditions[0].reason = NODE_NOT_READY
+        if is_replaceable:
+            mark_replaceable(status, NODE_SILENT, 0)
+        inventory = replace(inventory, pods=[*inventory.pods, *others])
         return may_recover_alone(ClusterState.of(inventory).applications[WEB], inventory, "n1")
 
+    unschedulable = pod("b", "", is_ready=False)
+    unschedulable.status.conditions.add(type="PodScheduled", status="False", message="no node fits")
     assert not may_recover(web_with_claim("n1"))
     assert may_recover(web_with_claim("n1", annotations={volumes.MIRROR: "{}"}))
-    assert may_recover(replace(web("n1"), pods=[pod("a", "n1"), pod("b", "n2", is_ready=False)]))
-    assert not may_recover(replace(web("n1"), pods=[pod("a", "n1"), pod("b", "", is_ready=False)]))
+    assert may_recover(web("n1"), is_replaceable=True)
+    assert may_recover(web("n1"), pod("b", "n2", is_ready=False))
+    assert not may_recover(web("n1"), unschedulable, is_replaceable=True)
 
 
 def test_recovery_is_measured_against_the_state_before():
