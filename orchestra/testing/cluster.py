@@ -285,7 +285,7 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
     _faults: tuple[AsyncFault, ...] = ()
 
     async def start(self) -> None:
-        """See `Cluster.start`."""
+        """Returns when all nodes are ready. Raises: ClusterError, and then leaves nothing."""
         __tracebackhide__ = True
         try:
             await in_thread(self._start)
@@ -294,7 +294,7 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
             raise
 
     async def stop(self) -> None:
-        """See `Cluster.stop`."""
+        """Removes the cluster. Raises: ClusterError."""
         if self._client is not None and self._client[1].get_loop() is asyncio.get_running_loop():
             self._client[1].cancel()
             await asyncio.wait([self._client[1]])

@@ -94,7 +94,7 @@ class Faults:
         return [self._daemons.machines[name] for name in usable]
 
     def machine(self, name: str) -> Machine:
-        """Raises: ValueError."""
+        """Returns the machine with this name. Raises: ValueError."""
         if name not in self._daemons.machines:
             raise ValueError(f"the cluster has no machine {name!r}, only {', '.join(self._daemons.machines)}")
         return self._daemons.machines[name]

@@ -117,7 +117,8 @@ class Gateway:
         loop = asyncio.get_running_loop()
         # The query with the flags of a response with the code SERVFAIL. Source: RFC 1035, 4.1.1.
         answer = query[:2] + bytes((query[2] | 0x80, 0x82)) + query[4:]
-        for resolver in _resolvers() if self._internet else []:
+        resolvers = _resolvers() if self._internet else []
+        for resolver in resolvers:
             # TimeoutError is an OSError too.
             with (
                 contextlib.suppress(OSError),

@@ -78,7 +78,7 @@ class AsyncFault:
         return self.__aenter__().__await__()
 
     async def undo(self, *, wait: bool = True) -> None:
-        """See `Fault.undo`."""
+        """Ends the fault, as `Fault.undo` does."""
         __tracebackhide__ = True
         if self._fault is not None:
             await self._loop.wait_for(self._cluster.undo([self._fault], wait=wait))

@@ -27,15 +27,15 @@ async def load_image(cluster: RunningCluster, source: str | os.PathLike[str], na
         archive = Path(folder, "image.tar")
         if not path.exists():
             await _save_local_image(os.fspath(source), archive)
-            names = await cluster.keeper.load_images(archive, name or os.fspath(source))
+            names = await cluster.cleaner.load_images(archive, name or os.fspath(source))
         elif is_layout(path) or (path.is_file() and tarfile.is_tarfile(path)):
-            names = await cluster.keeper.load_images(path, name)
+            names = await cluster.cleaner.load_images(path, name)
         elif not name:
             raise ValueError(f'give the image of {source} a name, such as "web:1"')
         elif parse_reference(name).host:
             await cluster.run(["push", str(path), _BUILD], seconds=_SECONDS)
             await cluster.run(["image", "save", _BUILD, "-o", str(archive)], seconds=_SECONDS)
-            names = await cluster.keeper.load_images(archive, name)
+            names = await cluster.cleaner.load_images(archive, name)
         else:
             await cluster.run(["push", str(path), name], seconds=_SECONDS)
             names = [name]

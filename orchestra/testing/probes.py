@@ -55,12 +55,12 @@ class RunningProbe:
         began = loop.time()
         task = asyncio.create_task(self._run(warm_up, _START_INTERVAL_SECONDS, answered))
         try:
-            while (traffic := warm_up.traffic(0)).requests == traffic.failed and not task.done():
-                if loop.time() - began > _START_SECONDS:
-                    raise ClusterError(
-                        f"service/{self.service} has not answered in {_START_SECONDS:g} s: "
-                        f"{warm_up.traffic(loop.time() - began)}"
-                    )
+            while not task.done():
+                traffic = warm_up.traffic(loop.time() - began)
+                if traffic.requests > traffic.failed:
+                    break
+                if traffic.duration > _START_SECONDS:
+                    raise ClusterError(f"service/{self.service} does not answer: {traffic}")
                 await asyncio.sleep(_START_INTERVAL_SECONDS / 5)
         finally:
             answered.set()

@@ -49,7 +49,11 @@ async def wait_for_applications(
     Raises: ClusterError.
     """
     deadline = time.monotonic() + seconds
-    while unready := unready_applications(inventory := await read_inventory(client, namespace), silent_nodes):
+    while True:
+        inventory = await read_inventory(client, namespace)
+        unready = unready_applications(inventory, silent_nodes)
+        if not unready:
+            break
         if time.monotonic() > deadline:
             lines = [f"not ready after {seconds:g} s:", *(f"{key}: {why}" for key, why in unready.items())]
             raise ClusterError("\n  ".join(lines))

@@ -30,7 +30,7 @@ from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import access, services
 from orchestra.testing.errors import ClusterError, FaultError
 from orchestra.testing.faults import ActiveFault, Faults
-from orchestra.testing.keeper import FOLDER_PREFIX, FOLDER_VARIABLE, Keeper, Settings
+from orchestra.testing.cleaner import FOLDER_PREFIX, FOLDER_VARIABLE, Cleaner, Settings
 from orchestra.testing.machines import switch
 from orchestra.testing.machines.daemons import Daemons
 from orchestra.testing.machines.machine import Machine
@@ -47,7 +47,7 @@ _STATUS_SECONDS: Final = 2.0
 
 @dataclass(frozen=True)
 class Options:
-    """See `Cluster`."""
+    """The arguments of `Cluster`."""
 
     nodes: int
     masters: int
@@ -67,7 +67,7 @@ class RunningCluster:
     """`start` sets the attributes that have no value before. `stop` is needed after a failed start too."""
 
     folder: Path
-    keeper: Keeper
+    cleaner: Cleaner
     daemons: Daemons
     faults: Faults
     server: str
@@ -97,7 +97,7 @@ class RunningCluster:
         self._crashed.set()
 
     async def start(self) -> None:
-        """Raises: ClusterError."""
+        """Returns when all nodes are ready. Raises: ClusterError."""
         try:
             async with asyncio.timeout(_READY_SECONDS):
                 await first_of(self._start(), self._crashed.wait())
@@ -117,7 +117,7 @@ class RunningCluster:
         if not self.why_shared:
             self.switch = switch.Switch()
             self._resources.callback(self.switch.close)
-        registries = await self._start_keeper()
+        registries = await self._start_cleaner()
         no_proxy = ",".join(
             filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), switch.GATEWAY])
         )
@@ -143,7 +143,7 @@ class RunningCluster:
             each.metadata.name: [*map(ip_network, each.spec.podCIDRs)] for each in nodes
         }
 
-    async def _start_keeper(self) -> Path:
+    async def _start_cleaner(self) -> Path:
         """Creates the folder and the gateway's sockets. Returns the path of the agents' registries.yaml."""
         options = self._options
         if options.data_dir is None:
@@ -173,8 +173,8 @@ class RunningCluster:
                 str(self.folder), options.data_dir is not None, secret, options.internet,
                 test_process, cache.fileno(), outbound, dns,
             )  # fmt: skip
-            self.keeper = await Keeper.start(settings)
-            self._resources.push_async_callback(_clean_up, self.keeper)
+            self.cleaner = await Cleaner.start(settings)
+            self._resources.push_async_callback(_clean_up, self.cleaner)
         registries = self.folder / "registries.yaml"
         access.write_secret(registries, registries_file(f"{host}:{cache_port}", secret))
         return registries
@@ -208,7 +208,7 @@ class RunningCluster:
             )  # fmt: skip
 
     async def stop(self) -> None:
-        """Raises: ClusterError if something is left."""
+        """Removes the cluster. Raises: ClusterError if something is left."""
         await asyncio.gather(*(probe.stop() for probe in self.probes), return_exceptions=True)
         await self._resources.aclose()
 
@@ -266,7 +266,7 @@ class RunningCluster:
         return [*self._relays.connections_through(machine), *requests]
 
     async def undo(self, faults: Sequence[ActiveFault], *, wait: bool) -> None:
-        """Raises: FaultError if `wait` is set, and the machines do not come back."""
+        """Ends faults. Raises: FaultError if `wait` is set, and the machines do not come back."""
         ended = [fault for fault in faults if await self.faults.undo(fault)]
         for fault in ended:
             self._note(f"end of the {describe(fault.spec)}")
@@ -325,6 +325,6 @@ class RunningCluster:
         return self._addresses[key]
 
 
-async def _clean_up(process: Keeper) -> None:
+async def _clean_up(process: Cleaner) -> None:
     if problem := await process.clean_up():
         raise ClusterError(f"the cluster cannot be removed: {problem}")

@@ -65,7 +65,7 @@ def twin_of(service: core.Service, port: core.ServicePort, service_type: str) ->
 
 
 async def find_service(client: Client, namespace: str, name: str) -> core.Service:
-    """Raises: ClusterError."""
+    """Returns a Service. Raises: ClusterError, which lists the existing ones."""
     try:
         return await client.get(SERVICE, namespace, name)
     except NotFound:

@@ -78,7 +78,7 @@ class Daemons(LocalCluster):
         self.machines[name] = machine
         await machine.power_on()
         member.launch = machine.launch
-        # As on a real machine, pods outlive their agent. The keeper ends them.
+        # As on a real machine, pods outlive their agent. The cleaner ends them.
         arguments = [word for word in member.arguments if word != "--stop-pods"]
         if "--initial-cluster" in arguments:
             arguments += ["--token", self._initial_token]
@@ -121,10 +121,10 @@ class Daemons(LocalCluster):
         await asyncio.to_thread(remove_tree, machine.data_dir)
 
     async def stop(self) -> None:
-        """Kills the masters and agents at once. The keeper removes what they leave."""
+        """Kills the masters and agents at once. The cleaner removes what they leave."""
         for machine in self.machines.values():
             await (machine.halt() if isinstance(machine, IsolatedMachine) else machine.kill_daemon())
         await super().stop()
 
     async def _stop_orphaned_pods(self) -> None:
-        """Leaves them to the keeper."""
+        """Leaves them to the cleaner."""

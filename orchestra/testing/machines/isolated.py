@@ -57,7 +57,7 @@ class _Child:
 
 
 def _in_new_thread(start: Callable[[], subprocess.Popen[bytes]]) -> subprocess.Popen[bytes]:
-    """Calls a function that changes its thread's namespaces for good."""
+    """Calls a function that permanently changes its thread's namespaces."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(start).result()
 

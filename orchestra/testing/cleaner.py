@@ -25,13 +25,13 @@ from orchestra.testing.gateway import Gateway
 FOLDER_PREFIX: Final = "orchestra-test-"
 # Every master, agent and machine of a cluster has the cluster's folder in this environment variable.
 FOLDER_VARIABLE: Final = "ORCHESTRA_TEST_FOLDER"
-# The keeper locks this file in the folder.
-_LOCK_FILE: Final = "keeper.lock"
+# The cleaner locks this file in the folder.
+_LOCK_FILE: Final = "cleaner.lock"
 _KILL_SECONDS: Final = 30.0
 
 
 class Settings(NamedTuple):
-    """The first line of the keeper's standard input, as JSON."""
+    """The first line of the cleaner's standard input, as JSON."""
 
     folder: str
     # Whether the folder stays, with its logs and data.
@@ -45,7 +45,7 @@ class Settings(NamedTuple):
     dns: int
 
 
-class Keeper:
+class Cleaner:
     """The test's side."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
@@ -53,9 +53,9 @@ class Keeper:
         self._asking = asyncio.Lock()
 
     @classmethod
-    async def start(cls, settings: Settings) -> "Keeper":
+    async def start(cls, settings: Settings) -> "Cleaner":
         descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
-        with Path(settings.folder, "keeper.log").open("ab") as log:  # noqa: ASYNC230
+        with Path(settings.folder, "cleaner.log").open("ab") as log:  # noqa: ASYNC230
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],
@@ -66,7 +66,7 @@ class Keeper:
         return cls(process)
 
     async def load_images(self, archive: Path, name: str) -> list[str]:
-        """See `ImageCache.load`. Raises: ClusterError."""
+        """Makes the image cache serve an archive's images, and returns their names. Raises: ClusterError."""
         # A cancelled caller must not leave its answer to the next one.
         answer = await run_to_completion(self._ask([str(archive), name]))
         if isinstance(answer, str):
@@ -79,7 +79,7 @@ class Keeper:
         async with self._asking:
             self._process.stdin.write(f"{json.dumps(request)}\n".encode())
             line = await self._process.stdout.readline()
-        answer: list[str] | str = json.loads(line) if line else "the cluster's keeper has ended"
+        answer: list[str] | str = json.loads(line) if line else "the cluster's cleaner has ended"
         return answer
 
     async def clean_up(self) -> str:
@@ -87,7 +87,7 @@ class Keeper:
         output, _ = await self._process.communicate(b"\n")
         if not self._process.returncode:
             return ""
-        return output.decode(errors="replace").strip() or f"its keeper ended with {self._process.returncode}"
+        return output.decode(errors="replace").strip() or f"its cleaner ended with {self._process.returncode}"
 
 
 def _marked_processes(folder: Path) -> list[int]:
@@ -128,7 +128,7 @@ async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
 
 
 async def _remove_abandoned(parent: Path) -> None:
-    """Removes this user's clusters whose keepers were killed too."""
+    """Removes this user's clusters whose cleaners were killed too."""
     for folder in parent.glob(f"{FOLDER_PREFIX}*"):
         try:
             # Not `open`, which would create the file of a cluster that is just starting.
@@ -140,7 +140,7 @@ async def _remove_abandoned(parent: Path) -> None:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 await remove_cluster(folder, keeps_folder=False)
         except (BlockingIOError, FileNotFoundError):
-            # Its keeper lives, or has just removed it.
+            # Its cleaner lives, or has just removed it.
             continue
         finally:
             os.close(lock)
