@@ -1,14 +1,12 @@
 """Generates orchestra/pb from protos/, fetches the dashboard's libraries, and lists the dependencies.
 
-Everything else is in pyproject.toml.
+Everything else is in pyproject.toml. scripts/client_package builds the client-only distribution.
 """
 
 import contextlib
 import os
-import re
 import shutil
 import sys
-from importlib.metadata import requires, version
 from pathlib import Path
 from platform import libc_ver
 
@@ -43,11 +41,11 @@ class SdistWithLibraries(sdist):
 
 
 class BuildWithMessages(build_py):
-    """build_py, after protoc. It also puts the dashboard's libraries and the examples into the package."""
+    """build_py, after protoc. It also packs the dashboard's libraries, the .proto files and the examples."""
 
     def run(self) -> None:
         from page_libraries import FOLDER
-        from protoc import generate
+        from protoc import copy_protos, generate
 
         generate(ROOT)
         # scripts/setup fetches them itself, so that it can show a failure and retry without a build.
@@ -57,6 +55,7 @@ class BuildWithMessages(build_py):
         shutil.rmtree(Path(self.build_lib, FOLDER), ignore_errors=True)
         super().run()
         if not self.editable_mode:
+            copy_protos(ROOT, Path(self.build_lib))
             # See orchestra/base/examples.py. An earlier build may have left examples that are gone.
             target = Path(self.build_lib, "orchestra", "examples")
             shutil.rmtree(target, ignore_errors=True)
@@ -64,24 +63,15 @@ class BuildWithMessages(build_py):
 
 
 def dependencies() -> list[str]:
-    """The packages that the installed programs import.
+    """The packages that the installed programs import."""
+    from protoc import runtime_requirements
 
-    Generated code refuses a grpcio older than its generator, and a protobuf older than the one that the
-    generator asks for. It runs with the next major version of protobuf, too.
-    Source: https://protobuf.dev/support/cross-version-runtime-guarantee/
-    """
-    (asked,) = (line for line in requires("grpcio-tools") or () if re.match(r"protobuf\b", line))
-    found = re.search(r">=\s*((\d+)[.\d]*)", asked)
-    if found is None:
-        raise SystemExit(f"grpcio-tools does not say which protobuf its code needs: {asked}")
-    protobuf, major = found.groups()
     return [
-        f"grpcio>={version('grpcio-tools')},<2",
+        *runtime_requirements(),
         # Generated code imports none of these three, and not every release of grpcio comes with all of them.
         "grpcio-health-checking>=1.76,<2",
         "grpcio-reflection>=1.76,<2",
         "grpcio-status>=1.76,<2",
-        f"protobuf>={protobuf},<{int(major) + 2}",
         "pyyaml>=6,<7",
         # Only masters and agents use it, and Windows has none.
         "uvloop>=0.21,<1; sys_platform == 'linux'",

@@ -52,10 +52,11 @@ def _select(files: dict[str, Path], wanted: str) -> dict[str, Path]:
 
 def summary_of(text: str) -> str:
     """Returns the first sentence of the comment or the docstring that opens a file, or ""."""
-    opening = re.search(r'\A(?:#!.*\n)?(?:((?:# .*\n)+)|"""(.*))', text)
+    opening = re.search(r'\A(?:#!.*\n)?(?:((?:(?:#|//) .*\n)+)|"""(.*))', text)
     if opening is None:
         return ""
-    comment = " ".join((opening[1] or opening[2]).removesuffix('"""').replace("# ", "").split())
+    lines = re.sub(r"(?m)^(?:#|//) ", "", (opening[1] or opening[2]).removesuffix('"""'))
+    comment = " ".join(lines.split())
     return textwrap.shorten(re.split(r"(?<=\.) ", comment)[0], _SUMMARY_CHARS_MAX, placeholder="...")
 
 

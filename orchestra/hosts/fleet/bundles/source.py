@@ -30,8 +30,9 @@ from orchestra.images.workspace import BuildWorkspace
 
 _DISTRIBUTION: Final = "orchestra-cluster"
 _PACKAGES: Final = ("orchestra", "orchestra_agent")
-# Files with these endings are not packed: hosts need no type stubs, and editors leave files in a checkout.
-_EXCLUDED_SUFFIXES: Final = (".pyi", ".pyc", ".swp", ".orig", "~")
+# Files with these endings are not packed: hosts need neither type stubs nor .proto files, and editors leave
+# files in a checkout.
+_EXCLUDED_SUFFIXES: Final = (".pyi", ".proto", ".pyc", ".swp", ".orig", "~")
 
 
 @dataclass(frozen=True)
