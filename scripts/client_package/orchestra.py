@@ -19,7 +19,7 @@ def _find_product() -> ModuleSpec | None:
     for finder in sys.meta_path:
         spec = finder.find_spec("orchestra", elsewhere if finder is PathFinder else None)
         # Any folder or file of a user may have this name too.
-        if spec and spec.origin and os.path.isdir(os.path.join(os.path.dirname(spec.origin), "cli", "verbs")):
+        if spec and spec.origin and os.path.isdir(os.path.join(os.path.dirname(spec.origin), "cli")):
             return spec
     return None
 

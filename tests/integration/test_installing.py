@@ -1,9 +1,7 @@
 """Installed from a source distribution, with the oldest packages that it allows, every program can be loaded."""
 
-import os
 import re
 import shutil
-import subprocess
 import sys
 import zipfile
 from importlib.metadata import requires
@@ -15,6 +13,13 @@ import orchestra
 import orchestra.pb
 from orchestra.hosts.fleet.bundles.source import running_source
 from scripts.generators import page_libraries
+from tests.integration.client.installations import (
+    Environment,
+    build_wheel,
+    check_types_and_protos,
+    copy_checkout,
+    run,
+)
 
 pytestmark = pytest.mark.online
 
@@ -45,28 +50,20 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
     assert not re.search(r"grpc_(health|reflection|status)", messages + services)
 
 
-def run(*words: str, at: Path, **variables: str) -> str:
-    # pip reads 0 as "do not compile". Unlike the flag, the variable also reaches the environment of the build.
-    environment = {**os.environ, "PIP_COMPILE": "0", **variables}
-    done = subprocess.run(words, cwd=at, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
-
-
-def copy_checkout(target: Path) -> None:
-    names = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", at=ROOT).split("\0")
-    for name in filter(None, names):
-        if (ROOT / name).is_file() and not name.startswith("tests/"):
-            (target / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, target / name)
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_wheel(tmp_path_factory.mktemp("product"), ".")
 
 
 @pytest.mark.exhaustive
-def test_the_wheel_has_the_examples(tmp_path: Path) -> None:
-    copy_checkout(tmp_path / "source")
-    run(sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "./source", at=tmp_path)
-    (wheel,) = tmp_path.glob("*.whl")
-    shutil.rmtree(tmp_path / "source")
+def test_the_wheel_has_types_and_protos(wheel: Path, tmp_path: Path) -> None:
+    environment = Environment(tmp_path / "venv")
+    environment.pip("install", "--no-deps", wheel, "types-protobuf")
+    check_types_and_protos(environment, tmp_path)
+
+
+@pytest.mark.exhaustive
+def test_the_wheel_has_the_examples(wheel: Path, tmp_path: Path) -> None:
     shutil.unpack_archive(wheel, tmp_path / "site", "zip")
 
     def python(*words: str) -> str:
