@@ -46,8 +46,8 @@ async def main() -> None:
             await client.server_apply(manifest)
         assert (await client.get("notes.example.com", "default", "first"))["text"] == "hello"
         for served in await client.kinds():
-            if served.resource != "notes" and "list" in served.verbs:
-                await client.list(f"{served.resource}.{served.group}".rstrip("."))
+            if served.number:
+                await client.list(served.kind)
         try:
             await client.create(core.ConfigMap(metadata={"name": "No", "namespace": "default"}))
         except Invalid as error:

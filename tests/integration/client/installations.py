@@ -77,7 +77,7 @@ def check_types_and_protos(environment: Environment, project: Path) -> None:
         'misspelled.py:5: error: "PodStatus" has no attribute "phaze"',
         'misspelled.py:8: error: "PodStatus" has no attribute "phaze"',
         'misspelled.py:9: error: "Container" has no attribute "imag"',
-    ]
+    ], report
 
     def protos(folder: Path) -> dict[Path, bytes]:
         return {file.relative_to(folder): file.read_bytes() for file in folder.glob("protos/**/*.proto")}

@@ -176,7 +176,7 @@ def test_an_editable_product_is_preferred(wheel: Path, tmp_path: Path, mechanism
     )
     (environment.packages / "product.pth").write_text(str(ROOT) if mechanism == "path" else hook)
     assert environment.run("-c", PRINTS_LOCATION) == f"{ROOT}/orchestra/client/contexts.py\n"
-    assert environment.run("-m", "orchestra", "version", "--client").startswith("Client Version")
+    assert "cluster-info" in environment.run("-m", "orchestra", "--help")
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -193,7 +193,7 @@ async def client(internet: int, tmp_path_factory: pytest.TempPathFactory) -> Asy
                 "name": "web",
                 "command": ["python3", "-c", WEB],
                 "ports": [{"containerPort": 8080}],
-                "readinessProbe": {"tcpSocket": {"port": {"intVal": 8080}}, "periodSeconds": 1},
+                "readinessProbe": {"handler": {"tcpSocket": {"port": {"intVal": 8080}}}, "periodSeconds": 1},
             }
             metadata = {"name": "web", "namespace": "default"}
             await client.create(core.Pod(metadata=metadata, spec={"containers": [container]}))
