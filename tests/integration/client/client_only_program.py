@@ -28,8 +28,8 @@ DEFINITION = {
 }
 METADATA = {"name": "first", "namespace": "default"}
 NOTE = {"apiVersion": "example.com/v1", "kind": "Note", "metadata": METADATA, "text": "hello"}
-# The product validates these two with libraries that the client lacks.
 JOB = {"template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "command": ["true"]}]}}}
+# The product validates the next two with libraries that the client lacks.
 CRON_JOB = {
     "apiVersion": "batch/v1",
     "kind": "CronJob",
@@ -60,7 +60,7 @@ async def main() -> None:
             print((await anext(log)).decode().splitlines()[0])
         print((await proxy_request(client, "pods", "default", "web", "/")).status)
         await client.summary()
-        print((await client.whoami()).username)
+        print((await client.whoami()).name)
 
 
 assert importlib.util.find_spec("orchestra.cli") is None

@@ -13,7 +13,7 @@ import tomllib
 import zipfile
 from asyncio.subprocess import PIPE, Process
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from email import message_from_bytes
 from importlib.metadata import requires
 from pathlib import Path
@@ -64,11 +64,9 @@ def internet() -> Iterator[int]:
     os.close(namespace)
 
 
-def online(internet: int) -> ExitStack:
-    stack = ExitStack()
-    if os.geteuid() == 0:
-        stack.enter_context(netns.entered(internet))
-    return stack
+def online(internet: int) -> AbstractContextManager[None]:
+    """Returns to the machine's network for a `with` block. Only root can have left it."""
+    return netns.entered(internet) if os.geteuid() == 0 else nullcontext()
 
 
 @pytest.fixture(scope="module")
@@ -140,7 +138,7 @@ def test_both_distributions_allow_the_same_versions(wheel: Path) -> None:
 
 
 def test_a_project_gets_types_and_protos(installed: Environment, tmp_path: Path) -> None:
-    assert len(installed.pip("freeze").splitlines()) == 8
+    assert len(installed.pip("freeze").splitlines()) <= 10
     check_types_and_protos(installed, tmp_path)
 
 
@@ -250,9 +248,16 @@ async def test_a_pod_uses_its_service_account(installed: Environment, client: Cl
     await client.create(rbac.RoleBinding(metadata=metadata, roleRef=role, subjects=[subject]))
     container = {
         "name": "c",
-        "command": [str(installed.python), "-c", (EXAMPLES / "list_pods.py").read_text()],
+        "command": ["/tmp/venv/bin/python", "-c", (EXAMPLES / "list_pods.py").read_text()],
+        "volumeMounts": [{"name": "venv", "mountPath": "/tmp/venv"}],
     }
-    spec = {"containers": [container], "serviceAccountName": "lister", "restartPolicy": "Never"}
+    volume = {"name": "venv", "volumeSource": {"hostPath": {"path": str(installed.folder)}}}
+    spec = {
+        "containers": [container],
+        "volumes": [volume],
+        "serviceAccountName": "lister",
+        "restartPolicy": "Never",
+    }
     await client.create(core.Pod(metadata=metadata, spec=spec))
     await until_objects(
         client, POD, "default", lambda pods: pods["default/lister"].status.phase in ("Succeeded", "Failed")

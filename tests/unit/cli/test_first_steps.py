@@ -109,6 +109,7 @@ def test_an_object_of_flux_is_no_kustomization(encoding: str) -> None:
 
 async def test_examples_work_without_a_checkout() -> None:
     assert "A web application" in (await typed("examples"))[1]
+    assert "Lists pods from Go.\n" in (await typed("examples"))[1]
     assert await typed("examples web") == (0, example_files()["web.yaml"].read_text())
     code, said = await typed("create --dry-run=client -f ./examples/web.yaml")
     assert (code, "comes with Orchestra" in said, "service/web created" in said) == (0, True, True)
