@@ -11,6 +11,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from orchestra.aio.waiting import in_thread
 from orchestra.hosts.local.process import ChildProcess, LocalProcess, descendants
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.machines.machine import Machine
@@ -133,7 +134,7 @@ class IsolatedMachine(Machine):
             raise ClusterError(f"{self.name} does not boot: {answer.decode(errors='replace').strip()}")
 
     def _write_own_files(self) -> list[str]:
-        """Writes the files that differ from the host's. Returns each one's path on the host and the machine."""
+        """Writes the files that differ from the host's. Returns pairs of paths for `init.py`."""
         folder = self.data_dir.with_suffix(".etc")
         folder.mkdir(exist_ok=True)
         try:
@@ -156,7 +157,7 @@ class IsolatedMachine(Machine):
 
     async def power_off(self) -> None:
         if self._init is not None:
-            self._switch.unplug(self.name)
+            await in_thread(self._switch.unplug, self.name)
         await self.halt()
 
     async def halt(self) -> None:

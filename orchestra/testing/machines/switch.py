@@ -10,6 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from ipaddress import IPv4Address, ip_network
+from pathlib import Path
 from typing import Final
 
 from orchestra.linux.rtnetlink import Route, Rtnetlink
@@ -20,7 +21,7 @@ from orchestra_agent.runtime.spawner.linux import syscalls
 PREFIX: Final = "10.77"
 SUBNET: Final = ip_network(f"{PREFIX}.0.0/24")
 GATEWAY: Final = f"{PREFIX}.0.254"
-# The masters' default ranges. Packets for a lost node's pods follow the default route, and must get no answer.
+# The masters' default ranges. Packets for a lost node's pods take the default route, and get no answer.
 CLUSTER_RANGES: Final = ("10.244.0.0/16", "10.96.0.0/16")
 _BRIDGE: Final = "switch"
 _MTU: Final = 1500
@@ -49,13 +50,12 @@ class Switch:
         with netns.entered(None), Rtnetlink() as kernel:
             self._namespace = netns.open_current()
             kernel.add_bridge(_BRIDGE)
-            self._bridge = kernel.link(_BRIDGE).index
+            self._bridge = kernel.link(_BRIDGE).ifindex
             kernel.set_up(self._bridge, mac=_mac_of(GATEWAY))
             kernel.add_address(self._bridge, IPv4Address(GATEWAY), SUBNET.prefixlen)
             # The cluster's packets are only bridged, also where the kernel has br_netfilter.
             with contextlib.suppress(FileNotFoundError):
-                with open("/proc/sys/net/bridge/bridge-nf-call-iptables", "w") as setting:
-                    setting.write("0")
+                Path("/proc/sys/net/bridge/bridge-nf-call-iptables").write_text("0")
 
     def close(self) -> None:
         os.close(self._namespace)
@@ -86,10 +86,10 @@ class Switch:
             try:
                 ends = ((name, b"\x06" + _mac_of(address)[1:]), ("eth0", _mac_of(address)))
                 switch.add_veth(ends, _MTU, namespace)
-                port = switch.link(name).index
+                port = switch.link(name).ifindex
                 switch.join_bridge(port, self._bridge)
                 switch.set_up(port)
-                device = machine.link("eth0").index
+                device = machine.link("eth0").ifindex
                 machine.set_up(device)
                 machine.add_address(device, IPv4Address(address), SUBNET.prefixlen)
                 everywhere = ip_network("0.0.0.0/0")
