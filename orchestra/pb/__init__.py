@@ -2,5 +2,4 @@
 
 scripts/setup generates the `*_pb2` modules from the definitions under protos/. The other modules re-export
 their messages by Kubernetes API group: `from orchestra.pb import core, meta, apps`.
-`python -m orchestra.pb FOLDER` copies the definitions, for clients in other languages.
 """

@@ -42,7 +42,7 @@ def generate(root: Path = ROOT, target: Path | None = None) -> None:
 
 
 def copy_protos(root: Path, target: Path) -> None:
-    """Puts the .proto files beside the generated modules of a wheel, where `python -m orchestra.pb` finds them."""
+    """Puts the .proto files beside the generated modules of a wheel, for `orchestra.client.protos`."""
     folder = target / "orchestra" / "pb"
     # An earlier build may have left files that are gone.
     for stale in folder.glob("*.proto"):

@@ -82,5 +82,5 @@ def check_types_and_protos(environment: Environment, project: Path) -> None:
     def protos(folder: Path) -> dict[Path, bytes]:
         return {file.relative_to(folder): file.read_bytes() for file in folder.glob("protos/**/*.proto")}
 
-    run(environment.python, "-m", "orchestra.pb", "protos", at=project)
+    run(environment.python, "-m", "orchestra.client.protos", "protos", at=project)
     assert protos(project) == protos(ROOT) != {}

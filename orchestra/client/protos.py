@@ -7,13 +7,13 @@ from pathlib import Path
 
 
 def _proto_files() -> list[Path]:
-    """A wheel has the files in this package, and a checkout in protos/."""
-    package = Path(__file__).resolve().parent
+    """A wheel has the files in orchestra/pb, and a checkout in protos/."""
+    package = Path(__file__).resolve().parents[1] / "pb"
     return sorted(package.glob("*.proto")) or sorted(package.parents[1].glob("protos/orchestra/pb/*.proto"))
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("python -m orchestra.pb", description=__doc__)
+    parser = argparse.ArgumentParser("python -m orchestra.client.protos", description=__doc__)
     parser.add_argument("folder", type=Path, help="the files go into its subfolder orchestra/pb")
     target = parser.parse_args().folder / "orchestra" / "pb"
     files = _proto_files()
