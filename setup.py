@@ -72,6 +72,8 @@ def dependencies() -> list[str]:
         "grpcio-health-checking>=1.76,<2",
         "grpcio-reflection>=1.76,<2",
         "grpcio-status>=1.76,<2",
+        # Without these stubs, a user's type checker accepts any field name on a message.
+        "types-protobuf>=6",
         "pyyaml>=6,<7",
         # Only masters and agents use it, and Windows has none.
         "uvloop>=0.21,<1; sys_platform == 'linux'",

@@ -13,6 +13,7 @@ import orchestra
 import orchestra.pb
 from orchestra.hosts.fleet.bundles.source import running_source
 from scripts.generators import page_libraries
+from scripts.harness.own_network import own_network
 from tests.integration.client.installations import (
     Environment,
     build_wheel,
@@ -20,6 +21,7 @@ from tests.integration.client.installations import (
     copy_checkout,
     run,
 )
+from tests.integration.testing.projects import check_readme_test
 
 pytestmark = pytest.mark.online
 
@@ -55,11 +57,21 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build_wheel(tmp_path_factory.mktemp("product"), ".")
 
 
-@pytest.mark.exhaustive
-def test_the_wheel_has_types_and_protos(wheel: Path, tmp_path: Path) -> None:
-    environment = Environment(tmp_path / "venv")
-    environment.pip("install", "--no-deps", wheel, "types-protobuf")
-    check_types_and_protos(environment, tmp_path)
+@pytest.fixture(scope="module")
+def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Environment:
+    """An environment with only the wheel and pytest."""
+    environment = Environment(tmp_path_factory.mktemp("installed") / "venv")
+    environment.pip("install", wheel, f"pytest=={pytest.__version__}")
+    return environment
+
+
+def test_the_wheel_has_types_and_protos(installed: Environment, tmp_path: Path) -> None:
+    check_types_and_protos(installed, tmp_path)
+
+
+def test_the_readme_test_needs_only_the_wheel_and_pytest(installed: Environment, tmp_path: Path) -> None:
+    with own_network():
+        check_readme_test(tmp_path, python=installed.python)
 
 
 @pytest.mark.exhaustive

@@ -26,7 +26,9 @@ def start_pytest(folder: Path, test: str, *, python=sys.executable, user="root")
         through = [sys.executable, as_nobody.__file__, *(["--equipped"] if user == "equipped" else [])]
         for each in (folder, folder / "tmp"):
             os.chown(each, as_nobody.NOBODY, as_nobody.NOBODY)
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    # Without the compiled modules, each master and agent would compile the product again.
+    unwanted = ("PYTEST_", "PYTHONDONTWRITEBYTECODE")
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
     return subprocess.Popen(
         [*through, python, "-m", "pytest", *_STRICT], cwd=folder, text=True, start_new_session=True,
         env=environment | {"TMPDIR": str(folder / "tmp"), "XDG_CACHE_HOME": str(folder / "cache")},

@@ -2,11 +2,15 @@
 
 import os
 import signal
+import sys
 
 import pytest
 
-from tests.integration.testing.projects import check_readme_test, run_pytest, start_pytest
+from tests.integration.network import as_nobody
+from tests.integration.testing.leftovers import enclosure
+from tests.integration.testing.projects import ROOT, check_readme_test, run_pytest
 from tests.needs import needs, needs_pod_network, needs_root
+from tests.waiting import until_blocking
 
 UNUSED = """
 import sys
@@ -56,16 +60,15 @@ def test_start(orchestra_cluster):
 """
 
 HANGING = """
-import os, time
+import pathlib, time
 
-def test_hangs(orchestra_cluster, capsys):
+def test_hangs(orchestra_cluster):
     orchestra_cluster.run("create deployment sleeper --replicas=3 -- sleep 1000")
     orchestra_cluster.wait_ready()
     orchestra_cluster.freeze("n1")
     if orchestra_cluster.is_isolated:
         orchestra_cluster.delay("n2", seconds=0.01)
-    with capsys.disabled():
-        print("\\nhanging", flush=True)
+    pathlib.Path("hanging").touch()
     time.sleep(1000)
 """
 
@@ -90,3 +93,26 @@ def test_a_fault_without_await_and_a_failed_start_are_errors(tmp_path):
     assert "the fault <kill of the leader> never took effect" in output, output
     assert "the cluster does not start: n1 exited with code 2" in output, output
     assert "--no-such-flag" in output, output
+
+
+@needs_pod_network
+@pytest.mark.parametrize("user", ["root", "nobody"])
+def test_nothing_is_left_after_sigkill(tmp_path, user):
+    (tmp_path / "test_app.py").write_text(HANGING)
+    through = [sys.executable, as_nobody.__file__] if user == "nobody" else []
+    with enclosure(tmp_path) as place:
+        if through:
+            for folder in (tmp_path, place.temporary):
+                os.chown(folder, as_nobody.NOBODY, as_nobody.NOBODY)
+        with place.start(*through, sys.executable, "-m", "pytest", cwd=tmp_path) as process:
+            try:
+                until_blocking(lambda: (tmp_path / "hanging").exists() or process.poll() is not None)
+                assert {"process", "file"} <= {each.kind for each in place.leftovers()}
+            finally:
+                os.killpg(process.pid, signal.SIGKILL)
+        assert place.settled_leftovers() == []
+
+
+def test_the_readme_shows_the_client_example_that_runs():
+    example = (ROOT / "examples/clients/list_pods.py").read_text()
+    assert example[example.index("from orchestra") :] in (ROOT / "README.md").read_text()
