@@ -37,6 +37,8 @@ _DRAIN_SECONDS: Final = 0.3
 class ActiveFault:
     spec: FaultSpec
     machine: Machine
+    # Whether a kill uses SIGTERM.
+    graceful: bool = False
     # The rules of a packet fault, while its machine is on.
     rules: "PacketFault | None" = None
 
@@ -70,11 +72,25 @@ class Faults:
     def silent_machines(self) -> set[str]:
         return {each.machine.name for each in self.active if each.silences_node}
 
+    def lacks_majority(self, master: str) -> bool:
+        """Whether partitions separate a master from so many others that it cannot lead."""
+        masters = self._daemons.masters.keys()
+        separated: set[str] = set()
+        for fault in self.active:
+            if fault.spec.kind == FaultSpec.PARTITION:
+                peers = set(fault.spec.peers or masters)
+                if fault.machine.name == master:
+                    separated |= peers
+                elif master in peers:
+                    separated.add(fault.machine.name)
+        return 2 * len({master} | (masters - separated)) <= len(masters)
+
     def by_health(self, names: Sequence[str]) -> list[Machine]:
         """Returns the machines that can answer, first the one that has been without a fault the longest."""
         silent = self.silent_machines()
         usable = [name for name in names if name not in silent and self._daemons.machines[name].is_on]
-        usable.sort(key=lambda name: (bool(self.of(name)), self._last_fault.get(name, 0.0)))
+        minority = set(filter(self.lacks_majority, self._daemons.masters))
+        usable.sort(key=lambda name: (name in minority, bool(self.of(name)), self._last_fault.get(name, 0.0)))
         return [self._daemons.machines[name] for name in usable]
 
     def machine(self, name: str) -> Machine:
@@ -84,7 +100,7 @@ class Faults:
         return self._daemons.machines[name]
 
     async def inject(
-        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]]
+        self, spec: FaultSpec, in_flight: Callable[[str], Sequence[asyncio.Task[object]]], graceful: bool
     ) -> ActiveFault:
         """Returns once the fault has taken effect. Raises: ValueError, NeedsRoot, FaultError.
 
@@ -94,7 +110,7 @@ class Faults:
             validate(spec)
         except BadRequest as error:
             raise ValueError(str(error)) from None
-        fault = ActiveFault(spec, self.machine(spec.node or spec.master))
+        fault = ActiveFault(spec, self.machine(spec.node or spec.master), graceful)
         for peer in spec.peers:
             self.machine(peer)
         if spec.kind in NETWORK_KINDS and self._switch is None:
@@ -123,11 +139,15 @@ class Faults:
             why = f"{machine.name} is powered off"
         elif fault.spec.kind == FaultSpec.KILL and not machine.pid:
             why = f"its process does not run; the log ends with: {machine.daemon.log_tail()}"
+        elif fault.graceful and self.of(machine.name, FaultSpec.FREEZE):
+            why = "a frozen process does not handle SIGTERM"
         if why:
             raise FaultError(f"the {describe(fault.spec)} would have no effect: {why}")
 
     async def _apply(self, fault: ActiveFault) -> None:
         match fault.spec.kind:
+            case FaultSpec.KILL if fault.graceful:
+                await fault.machine.terminate_daemon()
             case FaultSpec.KILL:
                 await fault.machine.kill_daemon()
             case FaultSpec.FREEZE:

@@ -107,6 +107,8 @@ def test_everyone_adds_pods_and_own_ports_but_no_other_programs(rig: Rig) -> Non
         assert_dropped(fault, rig.outsider, rig.pod)
         assert_dropped(fault, rig.pod, rig.outsider)
         assert_dropped(fault, rig.outsider, rig.machine, port=7000)
+        assert_dropped(fault, rig.in_mesh, rig.machine)
+        assert_dropped(fault, rig.machine, rig.in_mesh)
         assert_arrives(rig.outsider, rig.machine, port=7001)
         assert_arrives(rig.machine, rig.outsider, port=7000)
         assert_arrives(rig.pod, rig.machine, port=7000)
@@ -184,10 +186,14 @@ def test_loss_drops_its_share_once(rig: Rig) -> None:
             far.bind(socket.SOCK_DGRAM) as receiver,
         ):
             received = 0
-            for sent in range(1, 2001):
-                sender.sendto(b"x", receiver.getsockname())
-                if received + fault.packets() < sent:
-                    received += len(receiver.recv(1))
+            for sent in range(50, 2001, 50):
+                for _ in range(50):
+                    sender.sendto(b"x", receiver.getsockname())
+                deadline = time.monotonic() + PATIENCE_SECONDS
+                while received + fault.packets() < sent:
+                    assert time.monotonic() < deadline
+                    while is_readable(receiver, 0):
+                        received += len(receiver.recv(1))
             assert not is_readable(receiver)
             # Seven standard deviations to either side of 600.
             assert 450 < fault.packets() < 750

@@ -1,8 +1,8 @@
 """Generates the nftables table of one partition, delay or packet loss.
 
-Each fault has a table of its own, so overlapping faults are independent. A packet is judged once, in the hook
-input, forward or output. There it has the addresses of its real ends: a Service's DNAT is done, and SNAT is
-not. A tunnel's packets are left alone, because the packets inside them have been judged.
+Each fault has a table of its own, so overlapping faults are independent. A packet is evaluated once, in the
+hook input, forward or output. There it has the addresses of its real ends: a Service's DNAT is done, and SNAT
+is not. A tunnel's packets are left alone, because the packets inside them have been evaluated.
 
 Every rule depends on the set `active`, whose elements expire at the deadline.
 
@@ -21,7 +21,7 @@ from orchestra.linux.ip import IpNetwork
 from orchestra.objects.faults.specs import NETWORK_KINDS
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VXLAN_PORT
+from orchestra_agent.network.addressing.layout import MESH_DEVICE_PREFIX, POD_DEVICE_PREFIX, VXLAN_PORT
 from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 ACTIVE_SET: Final = "active"
@@ -42,8 +42,9 @@ class Scope:
     peers: Sequence[IpNetwork]
     # This side. Empty means every address of, or behind, this network namespace.
     own: Sequence[IpNetwork] = ()
-    # Adds all traffic between `own_pods` or `own_ports` and anything outside. If `own` or `peers` has a
-    # loopback address, several nodes share the namespace, and all that is not `own` is outside.
+    # Adds all traffic between `own_pods` or `own_ports` and anything outside, and without `own` all traffic
+    # in the mesh. If `own` or `peers` has a loopback address, several nodes share the namespace, and all that
+    # is not `own` is outside.
     everyone: bool = False
     # With `everyone`: this node's pod CIDRs.
     own_pods: Sequence[IpNetwork] = ()
@@ -165,8 +166,8 @@ def _effect_chains(spec: FaultSpec) -> list[str]:
 
 
 def _hook_chains(hook: str, spec: FaultSpec, scope: Scope) -> list[str]:
-    """Returns a hook's base chain, which decides where a packet is judged, and the chain that judges it."""
-    judge = f"judge_{hook}"
+    """Returns a hook's base chain, which skips some packets, and the chain that evaluates the rest."""
+    evaluating_chain = f"evaluate_{hook}"
     # A chain of the type `route` routes a diverted packet again. It runs after firewalls, which would
     # otherwise see the new address.
     header = "type route hook output priority 150;"
@@ -180,13 +181,13 @@ def _hook_chains(hook: str, spec: FaultSpec, scope: Scope) -> list[str]:
     if hook == "output":
         rules.append(f"meta priority {_DIVERTED} accept")
         if _is_shared(scope):
-            rules.append(f'oifname "lo" ct status dnat goto {judge}')
+            rules.append(f'oifname "lo" ct status dnat goto {evaluating_chain}')
         rules.append('oifname "lo" accept')
     elif hook == "input":
         rules.append('iifname "lo" ct status dnat accept' if _is_shared(scope) else 'iifname "lo" accept')
     return [
-        *_chain(judge, (*_exemptions(hook, spec, scope), *_matches(hook, spec, scope))),
-        *_chain(f"on_{hook}", (*rules, f"goto {judge}")),
+        *_chain(evaluating_chain, (*_exemptions(hook, spec, scope), *_matches(hook, spec, scope))),
+        *_chain(f"on_{hook}", (*rules, f"goto {evaluating_chain}")),
     ]
 
 
@@ -237,12 +238,15 @@ def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
     near, far = ("s", "d") if is_outbound else ("d", "s")
     # In this hook, the packet's far end is a socket of this namespace, and in that one its near end.
     far_socket_hook, near_socket_hook = ("input", "output") if is_outbound else ("output", "input")
+    far_device = "oifname" if is_outbound else "iifname"
     leaves_machine = ""
     if not _is_shared(scope):
         if hook == far_socket_hook:
             return
         if not scope.own:
-            leaves_machine = f"{'oifname' if is_outbound else 'iifname'} != {_POD_DEVICES}"
+            leaves_machine = f"{far_device} != {_POD_DEVICES}"
+            if scope.everyone:
+                yield f'{far_device} "{MESH_DEVICE_PREFIX}*"'
     for version in (4, 6):
         ip = family_keyword(version)
         is_own = f"{ip} {near}addr @own{version}" if scope.own else ""
@@ -250,7 +254,7 @@ def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
         if not scope.everyone:
             continue
         yield f"{leaves_machine} {ip} {near}addr @pods{version}"
-        # On the loopback device, either hook may judge a packet.
+        # On the loopback device, either hook may evaluate a packet.
         if hook == near_socket_hook or (hook == far_socket_hook and scope.own):
             for protocol, port in scope.own_ports:
                 yield f"{leaves_machine} meta nfproto ipv{version} {is_own} {protocol} {near}port {port}"
