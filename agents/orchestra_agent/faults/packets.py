@@ -18,8 +18,9 @@ from orchestra_agent.faults.processes import NoEffect
 from orchestra_agent.network.faults.injection import PacketFault, remove_rules
 from orchestra_agent.network.faults.rules import Scope
 
-# The SO_MARK of the holders' connections, which no fault affects.
-HOLDER_MARK: Final = 0x0008_0000
+# The SO_MARK of the holders' connections, which no fault affects. kube-proxy, the CNI plugins and Tailscale
+# route or translate packets by higher bits.
+HOLDER_MARK: Final = 0x40
 _SSH_PORT: Final = 22
 _SSH_FOLDER: Final = Path("/etc/ssh")
 # Test packets go to the port of the discard protocol, in rounds. The peers' ICMP errors test the way back.
