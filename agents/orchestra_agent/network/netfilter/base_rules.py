@@ -192,10 +192,11 @@ def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
         f"{from_own_pod} ip daddr {DOCKER_DNS} {WITH_PORTS} dnat to meta l4proto . th dport map @docker_dns"
     )
     to_loopback_from_outside = f'iifname != "{POD_DEVICE_PREFIX}*" ip daddr 127.0.0.0/8'
-    offset_1 = "0.0.0.1" if family.version == 4 else "::1"
+    # The route to a cluster IP leads to a gateway device.
+    to_cluster_ip = f'oifname "{GATEWAY_DEVICE_PREFIX}*"'
+    gateway_offset = "0.0.0.1" if family.version == 4 else "::1"
     from_any_gateway = (
-        f'oifname "{GATEWAY_DEVICE_PREFIX}*" {ip} saddr {family.cluster_cidr} '
-        f"{ip} saddr & {family.node_cidr.hostmask} == {offset_1}"
+        f"{ip} saddr {family.cluster_cidr} {ip} saddr & {family.node_cidr.hostmask} == {gateway_offset}"
     )
     # `routing/firewall.py` tests whether the machine's firewall lets pods reach the node's DNS server. It
     # sends a packet from a pod to `firewall_test_address`, which no pod has. Real DNS queries arrive
@@ -219,10 +220,10 @@ def _dnat_chains(layout: NetworkLayout, family: FamilyRanges) -> str:
         type nat hook output priority -100;
         tcp flags & syn == 0 return
         # Of the nodes on this machine, the node whose gateway address is the source serves the connection.
-        {_if(layout.address.is_loopback, f"{from_any_gateway} {ip} saddr {family.gateway} goto look_up")}
-        {_if(layout.address.is_loopback, f"{from_any_gateway} return")}
+        {to_cluster_ip} {ip} saddr {family.gateway} goto look_up
+        {_if(layout.address.is_loopback, f"{to_cluster_ip} {from_any_gateway} return")}
         # With another source, it is the node whose gateway device has the route.
-        oifname "{GATEWAY_DEVICE_PREFIX}*" oifname != "{names.gateway_device}" return
+        {to_cluster_ip} oifname != "{names.gateway_device}" return
         # As with kube-proxy, the traffic policy Local does not apply to programs on the node. A node on
         # loopback is the exception, because these programs are its only clients from outside the cluster.
         {_if(is_on_loopback, f"{ip} daddr {layout.address} {frontend} vmap @outside_services")}
