@@ -30,6 +30,8 @@ COUNTER: Final = "affected"
 QUEUE_CHAIN: Final = "to_queue"
 # The priority (traffic control class) of a diverted packet. Other programs overwrite the packet mark.
 _DIVERTED: Final = "4f53:1"
+# Many kernels round a timeout down to timer ticks, of up to 10 ms, and never expire an element with 0 ticks.
+_TIMEOUT_MS_MIN: Final = 10
 _LOSS_STEPS: Final = 1_000_000
 _POD_DEVICES: Final = f'"{POD_DEVICE_PREFIX}*"'
 
@@ -73,7 +75,7 @@ def fault_commands(name: str, spec: FaultSpec, scope: Scope, seconds: float | No
     _check(spec, scope, seconds)
     timeout = ""
     if seconds is not None:
-        whole, milliseconds = divmod(math.ceil(seconds * 1000), 1000)
+        whole, milliseconds = divmod(max(math.ceil(seconds * 1000), _TIMEOUT_MS_MIN), 1000)
         timeout = f"timeout {whole}s{milliseconds}ms"
     own_pods = scope.own_pods if scope.everyone else ()
     lines = [
