@@ -77,6 +77,10 @@ class PacketFault:
             raise OSError("a network fault needs the program nft: install the package nftables")
         try:
             nftables.commit_here(self._commands)
+        except TimeoutError:
+            # nft may have committed the table before it was killed.
+            remove_rules(self._name)
+            raise
         except OSError as error:
             if os.strerror(errno.EPERM) in str(error):
                 raise PermissionError("a network fault needs root (CAP_NET_ADMIN)") from error

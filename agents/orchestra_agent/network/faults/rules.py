@@ -216,10 +216,7 @@ def _exemptions(hook: str, spec: FaultSpec, scope: Scope) -> Iterator[str]:
         yield "icmpv6 type destination-unreachable accept"
     if hook != "forward":
         yield f"udp dport {VXLAN_PORT} accept"
-        # A packet cannot vanish twice, so a silent partition may also close WireGuard's port.
-        is_silent_partition = spec.kind == FaultSpec.PARTITION and not spec.reject
-        if not (is_silent_partition and scope.everyone and ("udp", MESH_PORT) in scope.own_ports):
-            yield f"udp {'dport' if hook == 'input' else 'sport'} {MESH_PORT} accept"
+        yield f"udp {'dport' if hook == 'input' else 'sport'} {MESH_PORT} accept"
     for version in (4, 6):
         ip = family_keyword(version)
         yield f"{ip} saddr @own{version} {ip} daddr @own{version} accept"
@@ -238,7 +235,7 @@ def _matches(hook: str, spec: FaultSpec, scope: Scope) -> Iterator[str]:
 def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
     """Yields the conditions for the packets from this side to the other, or for those in return."""
     near, far = ("s", "d") if is_outbound else ("d", "s")
-    # In this hook, the packet's far end is a socket of this namespace, and in that one its near end.
+    # The hooks in which the packet's far end, or its near end, is a socket of this namespace.
     far_socket_hook, near_socket_hook = ("input", "output") if is_outbound else ("output", "input")
     far_device = "oifname" if is_outbound else "iifname"
     leaves_machine = ""
