@@ -3,6 +3,7 @@
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.objects.faults.traffic import OUTAGE_SECONDS_MIN
 from orchestra.pb import core
 from orchestra.pb import faults_v1_pb2 as pb
 
@@ -14,8 +15,8 @@ _PATH_CHARS_MAX: Final = 2048
 # A node's probes together aim at this many requests a second.
 _REQUEST_RATE: Final = 200
 _INTERVAL_SECONDS_MIN: Final = 0.05
-# Half of OUTAGE_SECONDS_MIN, so that the pause between two requests never looks like an outage.
-_INTERVAL_SECONDS_MAX: Final = 0.5
+# The pause between two requests must not look like an outage.
+_INTERVAL_SECONDS_MAX: Final = OUTAGE_SECONDS_MIN / 2
 
 
 def interval_for(targets: int) -> float:
@@ -24,7 +25,7 @@ def interval_for(targets: int) -> float:
 
 
 def validate(request: pb.StartProbeRequest) -> None:
-    """Checks what needs no look at the cluster. Raises: BadRequest."""
+    """Checks a request without reading any object. Raises: BadRequest."""
     if not request.node:
         raise BadRequest("a probe needs a node that sends its requests")
     if not 0 < len(request.targets) <= TARGETS_MAX:
@@ -49,7 +50,8 @@ def probed_port(service: core.Service, number: int) -> core.ServicePort:
     if service.spec.type == "ExternalName":
         raise BadRequest(f"the Service {name} cannot be probed, because it is only a DNS name (ExternalName)")
     ports = tcp_ports(service)
+    if not ports:
+        raise BadRequest(f"the Service {name} cannot be probed, because it has no TCP port")
     if number not in ports:
-        others = f": it has {', '.join(map(str, ports))}" if ports else ", and no other"
-        raise BadRequest(f"the Service {name} has no TCP port {number}{others}")
+        raise BadRequest(f"the Service {name} has no TCP port {number}: it has {', '.join(map(str, ports))}")
     return ports[number]

@@ -45,7 +45,7 @@ class Traffic:
         return f"<{text}: {errors}>" if errors else f"<{text}>"
 
     def to_message(self) -> pb.ProbeResult:
-        """Returns the same as a protobuf message."""
+        """Converts the results to a protobuf message."""
         return pb.ProbeResult(
             duration_ms=round(self.duration * 1000),
             requests=self.requests,

@@ -33,7 +33,8 @@ class ServiceDialer:
         """Opens a TCP connection to a target. Raises: OSError."""
         service = self._network.catalog.service((target.namespace, target.service))
         port = None if service is None else tcp_ports(service).get(target.port)
-        if service is None or port is None:
+        # A Service that has become an ExternalName may keep its ports, but has no address.
+        if service is None or port is None or not service.spec.clusterIP:
             raise OSError("no such Service port")
         address = self._address_of(service, port, is_http=bool(target.path))
         sock = self._socket_towards(address.host, is_cluster_ip=address.host == service.spec.clusterIP)

@@ -20,6 +20,8 @@ _RUNNING_MAX: Final = 16
 _RUNNING_TARGETS_MAX: Final = 2 * probes.TARGETS_MAX
 # How many probes that have ended are kept.
 _ENDED_MAX: Final = 32
+# The answer to a stop waits for the requests in flight, and the leader waits only 4 seconds for that answer.
+_REQUEST_TIMEOUT_SECONDS: Final = 3.0
 
 
 class _Probe:
@@ -62,6 +64,7 @@ class _Probe:
             host=f"{target.service}.{target.namespace}.svc:{target.port}",
             path=target.path,
             interval=self._interval,
+            timeout=_REQUEST_TIMEOUT_SECONDS,
             stop=self.stop,
         )
 

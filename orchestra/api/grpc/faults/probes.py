@@ -95,9 +95,12 @@ class ProbeCalls:
         for pod in filter(peers.own_addresses, pods.items):
             await yield_if_due()
             destination = peers.pod_endpoint(pod)
-            number = port.targetPort.intVal or destination.ports.get(
-                ("TCP", port.targetPort.strVal), port.port
-            )
+            number = port.targetPort.intVal or port.port
+            if port.targetPort.strVal:
+                number = destination.ports.get(("TCP", port.targetPort.strVal), 0)
+            if not number:
+                # A pod without the named port is not an endpoint.
+                continue
             verdict = evaluator.verdict(PolicyConnection(source, destination, "TCP", number, version)).ingress
             if not verdict.passes:
                 raise PreconditionFailed(

@@ -35,7 +35,7 @@ def test_bad_requests(change: dict[str, object], message: str) -> None:
 
 def test_only_tcp_ports_of_real_services_can_be_probed() -> None:
     service = core.Service(spec=core.ServiceSpec(ports=[core.ServicePort(port=53, protocol="UDP")]))
-    with pytest.raises(BadRequest, match="no TCP port 53, and no other"):
+    with pytest.raises(BadRequest, match="cannot be probed, because it has no TCP port"):
         probes.probed_port(service, 53)
     service.spec.type = "ExternalName"
     with pytest.raises(BadRequest, match="only a DNS name"):
