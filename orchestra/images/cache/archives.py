@@ -27,7 +27,7 @@ async def store_archive(folder: CacheFolder, archive: Path, name: Reference | No
         with open_workspace(log.info, folder.path) as workspace:
             images = _choose(await read_archive(archive, workspace), archive, name)
             for image_name, image in images.items():
-                await _refuse_pushed_folder(image_name, image)
+                await _check_has_base(image_name, image)
                 for blob in image.all_blobs():
                     await in_thread(folder.add_blob, blob.descriptor, await blob.get())
                 for each in image.all_images():
@@ -37,8 +37,8 @@ async def store_archive(folder: CacheFolder, archive: Path, name: Reference | No
     return {each: image.descriptor.digest for each, image in images.items()}
 
 
-async def _refuse_pushed_folder(name: Reference, image: ImageTree) -> None:
-    """A node lends its own programs only to images from the masters, so such an image would not start."""
+async def _check_has_base(name: Reference, image: ImageTree) -> None:
+    """Refuses an image that needs the node's programs, which only images from the masters get."""
     for each in image.all_images():
         if each.blobs and each.blobs[0].descriptor.media_type in media_types.CONFIGS:
             config = member(await each.config(), "config", dict)

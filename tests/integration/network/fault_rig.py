@@ -19,6 +19,7 @@ from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra_agent.network.faults.injection import PacketFault
 from orchestra_agent.network.faults.rules import Scope
 from orchestra_agent.network.kernel import netns
+from tests.waiting import until_blocking
 
 # The timeout for what must happen.
 PATIENCE_SECONDS = 30.0
@@ -185,8 +186,8 @@ def assert_dropped(fault: PacketFault, sender: End, receiver: End, *, via: str =
     """Asserts that the fault drops a datagram, and that the sender gets no error."""
     before = fault.packets()
     with datagram(sender, receiver, via=via, port=port) as inbox:
+        until_blocking(lambda: fault.packets() > before or is_readable(inbox, 0))
         assert not is_readable(inbox), f"a datagram from {sender.ip} has reached {receiver.ip}"
-    assert fault.packets() > before
 
 
 @contextlib.contextmanager

@@ -23,7 +23,7 @@ from tests.faulty_registry import FaultyRegistry, gzipped, refusal
 from tests.images import layer
 from tests.integration.pulling.mirror import SECRET, serving
 from tests.integration.pulling.node import BASE, HALF, TEXT, Node, files, secret
-from tests.waiting import until
+from tests.waiting import DEADLINE_SECONDS, until
 
 BLOB = gzipped(BASE)
 
@@ -36,11 +36,12 @@ def folder(tmp_path, monkeypatch):
 
 @pytest.fixture
 async def new_cache(folder):
-    """Starts another cache on the same folder, as another cluster does. Returns it and an HTTP client."""
+    """Starts another cache on the same folder, as another cluster does. Returns its Mirror."""
     async with contextlib.AsyncExitStack() as stack:
 
-        async def start(**options):
-            cache = ImageCache(folder, registries=folder.with_name("machine.yaml"), **options)
+        async def start(tag_timeout_s=DEADLINE_SECONDS, **options):
+            registries = folder.with_name("machine.yaml")
+            cache = ImageCache(folder, registries=registries, tag_timeout_s=tag_timeout_s, **options)
             address = await stack.enter_async_context(serving(cache))
             headers = {"Authorization": Login(USERNAME, SECRET).basic()}
             client = aiohttp.ClientSession(f"http://{address}", headers=headers)
@@ -163,7 +164,7 @@ async def test_the_cached_tag_is_used_in_an_outage(registry, new_cache, outage):
     await (await new_cache()).pull(registry)
     registry.push("web:1", [layer({"new": ""})])
     registry.guard = guard
-    mirror = await new_cache(tag_timeout_s=0.05 if outage == "silent" else 60)
+    mirror = await new_cache(tag_timeout_s=0.05 if outage == "silent" else DEADLINE_SECONDS)
     assert await mirror.pull(registry) == [BLOB]
 
 
@@ -245,7 +246,7 @@ async def test_a_partial_file_is_removed_only_once_its_process_is_killed(registr
     assert partial_sizes() == []
 
 
-async def test_closing_during_a_download_leaves_no_file(registry, new_cache, folder):
+async def test_closing_during_a_download_leaves_no_file(registry, folder):
     registry.push("web:1", [BASE])
     registry.stall_at = HALF
     cache = ImageCache(folder, registries=folder / "absent")
