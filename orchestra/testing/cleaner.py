@@ -1,7 +1,7 @@
 """The process that removes a test cluster, also if the test was killed. Until then it serves the gateway.
 
-It starts before everything else, in a session of its own, and stays in the host's network. Each line of its
-standard input is JSON: first the settings, then requests to load images, which it answers on standard output.
+It starts before the folder exists, in a session of its own, and stays in the host's network. Each line of its
+standard input is a request to load images, as JSON, which it answers on standard output.
 It cleans up at an empty line, at the end of its input, or when the test's process ends.
 """
 
@@ -13,9 +13,10 @@ import os
 import signal
 import socket
 import sys
+import tempfile
 import time
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from orchestra.aio.waiting import first_of, run_to_completion
 from orchestra.base.errors import OrchestraError
@@ -27,11 +28,13 @@ FOLDER_PREFIX: Final = "orchestra-test-"
 FOLDER_VARIABLE: Final = "ORCHESTRA_TEST_FOLDER"
 # The cleaner locks this file in the folder.
 _LOCK_FILE: Final = "cleaner.lock"
+_SETTINGS_VARIABLE: Final = "ORCHESTRA_TEST_CLEANER"
 _KILL_SECONDS: Final = 30.0
+_ERROR_LINES: Final = 10
 
 
 class Settings(NamedTuple):
-    """The first line of the cleaner's standard input, as JSON."""
+    """What the cleaner gets as JSON in its environment, which other users cannot read."""
 
     folder: str
     # Whether the folder stays, with its logs and data.
@@ -48,22 +51,23 @@ class Settings(NamedTuple):
 class Cleaner:
     """The test's side."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log: IO[bytes]) -> None:
         self._process = process
+        self._log = log
         self._asking = asyncio.Lock()
 
     @classmethod
     async def start(cls, settings: Settings) -> "Cleaner":
         descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
-        with Path(settings.folder, "cleaner.log").open("ab") as log:  # noqa: ASYNC230
+        with contextlib.ExitStack() as on_error:
+            log = on_error.enter_context(tempfile.TemporaryFile())
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],
-                cwd="/", start_new_session=True,
+                cwd="/", env={**os.environ, _SETTINGS_VARIABLE: json.dumps(settings)}, start_new_session=True,
             )  # fmt: skip
-        assert process.stdin is not None
-        process.stdin.write(f"{json.dumps(settings)}\n".encode())
-        return cls(process)
+            on_error.pop_all()
+        return cls(process, log)
 
     async def load_images(self, archive: Path, name: str) -> list[str]:
         """Makes the image cache serve an archive's images, and returns their names. Raises: ClusterError."""
@@ -84,10 +88,13 @@ class Cleaner:
 
     async def clean_up(self) -> str:
         """Has the cluster removed. Returns what has failed, or ""."""
-        output, _ = await self._process.communicate(b"\n")
-        if not self._process.returncode:
-            return ""
-        return output.decode(errors="replace").strip() or f"its cleaner ended with {self._process.returncode}"
+        with self._log:
+            await self._process.communicate(b"\n")
+            if not self._process.returncode:
+                return ""
+            self._log.seek(0)
+            last_lines = self._log.read().decode(errors="replace").splitlines()[-_ERROR_LINES:]
+        return "\n".join(last_lines) or f"its cleaner ended with {self._process.returncode}"
 
 
 def _marked_processes(folder: Path) -> list[int]:
@@ -153,11 +160,12 @@ def _lock(folder: Path) -> None:
     os.rename(folder / f"{_LOCK_FILE}.new", folder / _LOCK_FILE)
 
 
-async def _answer_requests(requests: asyncio.StreamReader, gateway: Gateway) -> None:
+async def _answer_requests(requests: asyncio.StreamReader, gateway: Gateway, folder: Path) -> None:
     while line := (await requests.readline()).strip():
         archive, name = json.loads(line)
         try:
-            print(json.dumps(await gateway.image_cache().load(Path(archive), name)), flush=True)
+            names = await gateway.image_cache().load(Path(archive), name, scratch=folder)
+            print(json.dumps(names), flush=True)
         except OrchestraError as error:
             print(json.dumps(str(error)), flush=True)
 
@@ -166,7 +174,7 @@ async def _keep() -> None:
     loop = asyncio.get_running_loop()
     requests = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(requests), sys.stdin)
-    settings = Settings(*json.loads(await requests.readline()))
+    settings = Settings(*json.loads(os.environ.pop(_SETTINGS_VARIABLE)))
     folder = Path(settings.folder)
     end = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -175,12 +183,13 @@ async def _keep() -> None:
     loop.add_reader(settings.test_process, end.set)
     try:
         if not settings.keeps_folder:
+            folder.mkdir(mode=0o700, exist_ok=True)
             _lock(folder)
         gateway = Gateway(settings.cache_secret, internet=settings.internet)
         descriptors = (settings.cache, settings.outbound, settings.dns)
         cache, outbound, dns = (socket.socket(fileno=fd) if fd >= 0 else None for fd in descriptors)
         async with gateway.serving(cache, outbound, dns):
-            await first_of(end.wait(), _answer_requests(requests, gateway))
+            await first_of(end.wait(), _answer_requests(requests, gateway, folder))
     finally:
         loop.remove_reader(settings.test_process)
         await remove_cluster(folder, keeps_folder=settings.keeps_folder)
@@ -192,7 +201,7 @@ def main() -> int:
     try:
         asyncio.run(_keep())
     except (OrchestraError, OSError) as error:
-        print(error)
+        print(error, file=sys.stderr)
         return 1
     return 0
 

@@ -21,24 +21,31 @@ _BUILD: Final = "orchestra-test-build:latest"
 
 
 async def load_image(cluster: RunningCluster, source: str | os.PathLike[str], name: str) -> None:
-    """A build goes to the masters' registry, and all else to the image cache. Then every node pulls it."""
+    """Stores an image, and has every node pull it.
+
+    The masters' registry takes names without a host, and the image cache all others.
+    """
     path = Path(source).absolute()
     with tempfile.TemporaryDirectory(dir=cluster.folder) as folder:
         archive = Path(folder, "image.tar")
         if not path.exists():
             await _save_local_image(os.fspath(source), archive)
-            names = await cluster.cleaner.load_images(archive, name or os.fspath(source))
+            path = archive
+            name = name or os.fspath(source)
+        if name and not parse_reference(name).host:
+            await cluster.run(["push", str(path), name], seconds=_SECONDS)
+            cluster.pushed_images.add(str(parse_reference(name).qualified()))
+            names = [name]
         elif is_layout(path) or (path.is_file() and tarfile.is_tarfile(path)):
             names = await cluster.cleaner.load_images(path, name)
-        elif not name:
-            raise ValueError(f'give the image of {source} a name, such as "web:1"')
-        elif parse_reference(name).host:
+        elif name:
             await cluster.run(["push", str(path), _BUILD], seconds=_SECONDS)
             await cluster.run(["image", "save", _BUILD, "-o", str(archive)], seconds=_SECONDS)
             names = await cluster.cleaner.load_images(archive, name)
         else:
-            await cluster.run(["push", str(path), name], seconds=_SECONDS)
-            names = [name]
+            raise ValueError(f'give the image of {source} a name, such as "web:1"')
+    if not name and (hidden := cluster.pushed_images.intersection(names)):
+        raise ClusterError(f"an earlier image hides {min(hidden)}: pass its name, as the manifests spell it")
     nodes = [f"--node={each}" for each in cluster.daemons.agents if not cluster.faults.of(each)]
     if nodes:
         await cluster.run(["image", "pull", *names, *nodes], seconds=_SECONDS)

@@ -28,9 +28,9 @@ from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import core
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import access, services
+from orchestra.testing.cleaner import FOLDER_PREFIX, FOLDER_VARIABLE, Cleaner, Settings
 from orchestra.testing.errors import ClusterError, FaultError
 from orchestra.testing.faults import ActiveFault, Faults
-from orchestra.testing.cleaner import FOLDER_PREFIX, FOLDER_VARIABLE, Cleaner, Settings
 from orchestra.testing.machines import switch
 from orchestra.testing.machines.daemons import Daemons
 from orchestra.testing.machines.machine import Machine
@@ -88,6 +88,8 @@ class RunningCluster:
         # What has happened, for the report of a failed test.
         self.timeline: list[str] = []
         self.had_faults = False
+        # The images that `load_image` has stored on the masters, by their qualified names.
+        self.pushed_images: set[str] = set()
 
     def _note(self, text: str) -> None:
         self.timeline.append(f"{time.monotonic() - self._started_at:6.1f} s  {text}")
@@ -147,7 +149,7 @@ class RunningCluster:
         """Creates the folder and the gateway's sockets. Returns the path of the agents' registries.yaml."""
         options = self._options
         if options.data_dir is None:
-            self.folder = Path(tempfile.mkdtemp(prefix=FOLDER_PREFIX)).resolve()
+            self.folder = Path(tempfile.gettempdir(), f"{FOLDER_PREFIX}{os.urandom(8).hex()}").resolve()
         else:
             self.folder = options.data_dir.resolve()
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -175,6 +177,7 @@ class RunningCluster:
             )  # fmt: skip
             self.cleaner = await Cleaner.start(settings)
             self._resources.push_async_callback(_clean_up, self.cleaner)
+        self.folder.mkdir(mode=0o700, exist_ok=True)
         registries = self.folder / "registries.yaml"
         access.write_secret(registries, registries_file(f"{host}:{cache_port}", secret))
         return registries

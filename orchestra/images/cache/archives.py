@@ -16,7 +16,9 @@ from orchestra.images.workspace import open_workspace
 log = get_logger("images.cache")
 
 
-async def store_archive(folder: CacheFolder, archive: Path, name: Reference | None) -> dict[Reference, str]:
+async def store_archive(
+    folder: CacheFolder, archive: Path, name: Reference | None, scratch: Path | None
+) -> dict[Reference, str]:
     """Stores the image `name`, or with None all named images. Returns their digests by qualified name.
 
     Raises: OrchestraError.
@@ -24,7 +26,7 @@ async def store_archive(folder: CacheFolder, archive: Path, name: Reference | No
     if not archive.exists():
         raise OrchestraError(f"there is no file or folder {archive}")
     try:
-        with open_workspace(log.info, folder.path) as workspace:
+        with open_workspace(log.info, scratch or folder.path) as workspace:
             images = _choose(await read_archive(archive, workspace), archive, name)
             for image_name, image in images.items():
                 await _check_has_base(image_name, image)

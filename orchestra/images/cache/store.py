@@ -87,15 +87,17 @@ class ImageCache:
         if tasks:
             await asyncio.wait(tasks)
 
-    async def load(self, archive: Path, name: str = "") -> list[str]:
+    async def load(self, archive: Path, name: str = "", *, scratch: Path | None = None) -> list[str]:
         """Serves the images of an archive or an OCI layout in place of those in their registries.
 
         Unlike the masters' registry, this works for names with a host, such as ghcr.io/team/web:1. With
-        `name`, the archive's only image gets that name. Returns the names. Raises: OrchestraError.
+        `name`, the archive's only image gets that name. It is unpacked in `scratch`, by default in the cache.
+
+        Returns the names. Raises: OrchestraError.
         """
         from orchestra.images.cache.archives import store_archive
 
-        loaded = await store_archive(self._folder, archive, parse_reference(name) if name else None)
+        loaded = await store_archive(self._folder, archive, parse_reference(name) if name else None, scratch)
         self._loaded |= loaded
         return list(map(str, loaded))
 

@@ -10,7 +10,7 @@ import sys
 from typing import Final
 
 from orchestra.base.addresses import host_and_port
-from orchestra.base.errors import Unavailable
+from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.client import Client, Credentials
 
 USER: Final = "test"
@@ -30,13 +30,12 @@ async def main(master: str) -> None:
     async with Client(master, credentials=Credentials()) as client:
         while True:
             try:
-                await client.status()
+                # Unlike a user, a join token may be created twice. It needs the masters to have a leader.
+                join = await client.create_join_token(ttl_seconds=0)
                 break
-            except Unavailable:
+            except (Unavailable, DeadlineExceeded):
                 await asyncio.sleep(_POLL_SECONDS)
-        user, join = await asyncio.gather(
-            client.create_user(USER, ["system:masters"]), client.create_join_token(ttl_seconds=0)
-        )
+        user = await client.create_user(USER, ["system:masters"])
     secrets = {
         "authorities": user.certificate.authorities.decode(),
         "token": user.token,
