@@ -73,13 +73,16 @@ class BaseCluster:
     def _running(self) -> RunningCluster:
         return self._started()[1]
 
-    def _start(self) -> None:
-        __tracebackhide__ = True
+    def _create(self) -> tuple[LoopThread, RunningCluster]:
         if self._state is not None:
             raise ClusterError("the cluster runs already")
-        loop = LoopThread()
         cluster = RunningCluster(self._options)
-        self._state = (loop, cluster)
+        self._state = (LoopThread(), cluster)
+        return self._state
+
+    def _start(self) -> None:
+        __tracebackhide__ = True
+        loop, cluster = self._create()
         try:
             loop.block_on(cluster.start())
         except BaseException:
@@ -287,11 +290,13 @@ class AsyncCluster(BaseCluster, FaultMethods[AsyncFault]):
     async def start(self) -> None:
         """Returns when all nodes are ready. Raises: ClusterError, and then leaves nothing."""
         __tracebackhide__ = True
+        loop, cluster = self._create()
         try:
-            await in_thread(self._start)
-        except asyncio.CancelledError:
+            await loop.wait_for(cluster.start())
+        except BaseException:
             await in_thread(self._stop)
             raise
+        RUNNING.append(self)
 
     async def stop(self) -> None:
         """Removes the cluster. Raises: ClusterError."""

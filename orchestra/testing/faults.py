@@ -57,7 +57,8 @@ class Faults:
         self._daemons = daemons
         self._switch = switch
         self._why_shared = why_shared
-        self._changing = asyncio.Lock()
+        # It is held while machines change.
+        self.changing = asyncio.Lock()
         self._numbers = itertools.count(1)
         # When each machine last had a fault, on the monotonic clock.
         self._last_fault: dict[str, float] = {}
@@ -118,7 +119,7 @@ class Faults:
                 f"a {describe(spec)} needs a network namespace for each machine, but {self._why_shared}. "
                 "Kills, freezes and power cuts work without."
             )
-        async with self._changing:
+        async with self.changing:
             self._check_target(fault)
             self.active.append(fault)
             try:
@@ -211,7 +212,7 @@ class Faults:
 
     async def undo(self, fault: ActiveFault) -> bool:
         """Ends a fault, without waiting for the cluster to recover. Returns whether it was active."""
-        async with self._changing:
+        async with self.changing:
             if fault not in self.active:
                 return False
             await self._undo(fault)

@@ -239,13 +239,15 @@ class RunningCluster:
         token = await self.client.create_join_token(master=True)
         if name in self.daemons.masters:
             await self.discard_master(name)
-        await self.daemons.add_master(name, ["--token", token.join_string, *flags])
+        async with self.faults.changing:
+            await self.daemons.add_master(name, token.join_string, flags)
         self._note(f"{name} joins")
         return self.daemons.machines[name]
 
     async def discard_master(self, name: str) -> None:
-        self.faults.forget(name)
-        await self.daemons.discard_master(name)
+        async with self.faults.changing:
+            self.faults.forget(name)
+            await self.daemons.discard_master(name)
         # They would hang.
         for task in self._relays.connections_through(name):
             task.cancel()

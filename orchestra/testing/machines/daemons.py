@@ -49,7 +49,8 @@ class Daemons(LocalCluster):
         )  # fmt: skip
         self._variables = variables
         self._switch = switch
-        self._initial_token = os.urandom(16).hex()
+        # The secret of the first masters, and later the join string of the next one.
+        self._masters_token = os.urandom(16).hex()
         self._joining_flags: Sequence[str] = ()
         self.machines: dict[str, Machine] = {}
 
@@ -71,24 +72,26 @@ class Daemons(LocalCluster):
         """Boots the machine of a new master or agent, and completes the daemon's flags."""
         name = member.name
         address = self.address(name) if name in self.agents else self.servers[name].rpartition(":")[0]
+        variables = dict(self._variables)
+        if {"--initial-cluster", "--join"}.intersection(member.arguments):
+            # Other users could read a flag.
+            variables["ORCHESTRA_MASTER_TOKEN"] = self._masters_token
         if self._switch is None:
-            machine = Machine(member, address, self._variables)
+            machine = Machine(member, address, variables)
         else:
-            machine = IsolatedMachine(member, address, self._variables, self._switch)
+            machine = IsolatedMachine(member, address, variables, self._switch)
         self.machines[name] = machine
         await machine.power_on()
         member.launch = machine.launch
         # As on a real machine, pods outlive their agent. The cleaner ends them.
         arguments = [word for word in member.arguments if word != "--stop-pods"]
-        if "--initial-cluster" in arguments:
-            arguments += ["--token", self._initial_token]
-        elif "--join" in arguments:
+        if "--join" in arguments:
             arguments += self._joining_flags
-        elif name in self.masters:
+        elif name in self.masters and "--initial-cluster" not in arguments:
             # A lone master needs this address to be joined.
             assert self._block is not None
             arguments += ["--peer-listen", f"{self._block.master_address(1)}:{PEER_PORT}"]
-        elif self._switch is not None:
+        elif name in self.agents and self._switch is not None:
             member.module = "orchestra.testing.machines.early_agent"
             arguments.insert(0, str(self.data_dir / _JOIN_FILE))
         member.arguments = arguments
@@ -108,8 +111,9 @@ class Daemons(LocalCluster):
         os.rename(self.data_dir / f"{_JOIN_FILE}.new", self.data_dir / _JOIN_FILE)
         return Credentials(secrets["authorities"].encode(), token=secrets["token"])
 
-    async def add_master(self, name: str, flags: Sequence[str]) -> None:
+    async def add_master(self, name: str, join_string: str, flags: Sequence[str]) -> None:
         """Starts a master on a new machine."""
+        self._masters_token = join_string
         self._joining_flags = flags
         await self.join_master(name)
 
