@@ -1,15 +1,23 @@
 """Builds wheels of this checkout, and installs them as a user would."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
 import sysconfig
+from importlib.metadata import distributions
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 EXAMPLES = ROOT / "examples" / "clients"
+EXTERNAL_TOOLS = ROOT / "tests" / "external_tools"
 CLIENT_PACKAGE = "scripts/client_package"
+
+# It is a module of its own, which tests/external_tools does not need.
+_PROTOC_GEN_GO_GRPC_VERSION = "v1.6.2"
+# The modules that a gRPC client in Go is compiled from.
+_GO_MODULES = r"google\.golang\.org/(?:grpc|protobuf|genproto/googleapis/rpc)|golang\.org/x/(?:net|sys|text)"
 
 _MISSPELLED = """\
 from orchestra.client import Client, SyncClient
@@ -50,6 +58,20 @@ def build_wheel(folder: Path, project: str) -> Path:
     return wheel
 
 
+def pin_go_modules(recipe: str) -> str:
+    """Returns the manual's commands with the versions of tests/external_tools in place of the latest ones."""
+    versions = dict(re.findall(rf"({_GO_MODULES}) (v\S+)", (EXTERNAL_TOOLS / "go.mod").read_text()))
+    requirements = " ".join(f"-require={module}@{version}" for module, version in versions.items())
+    for latest, pinned in {
+        "protoc-gen-go@latest": f"protoc-gen-go@{versions['google.golang.org/protobuf']}",
+        "protoc-gen-go-grpc@latest": f"protoc-gen-go-grpc@{_PROTOC_GEN_GO_GRPC_VERSION}",
+        "go mod tidy": f"go mod edit {requirements}; go mod tidy",
+    }.items():
+        assert latest in recipe
+        recipe = recipe.replace(latest, pinned)
+    return recipe
+
+
 class Environment:
     """A new virtual environment without any package."""
 
@@ -62,6 +84,13 @@ class Environment:
     def pip(self, *words: str | Path) -> str:
         pip = sys.executable, "-m", "pip", "--python", self.python, "--disable-pip-version-check"
         return run(*pip, *words, at=self.folder)
+
+    def install_pinned(self, *words: str | Path) -> None:
+        """Like `pip install`, with the versions of the libraries that the tests themselves run with."""
+        pins = {each.name: each.version for each in distributions() if each.name != "orchestra-cluster"}
+        constraints = self.folder / "constraints.txt"
+        constraints.write_text("".join(f"{name}=={version}\n" for name, version in pins.items()))
+        self.pip("install", "--constraint", constraints, *words)
 
     def run(self, *words: str | Path, **variables: str) -> str:
         return run(self.python, *words, at=self.folder, **variables)

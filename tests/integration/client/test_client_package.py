@@ -4,6 +4,7 @@ One file has them all, so that they share a wheel and a cluster.
 """
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -30,10 +31,12 @@ from orchestra_agent.network.kernel import netns
 from tests.integration.client.installations import (
     CLIENT_PACKAGE,
     EXAMPLES,
+    EXTERNAL_TOOLS,
     ROOT,
     Environment,
     build_wheel,
     check_types_and_protos,
+    pin_go_modules,
     run,
 )
 from tests.integration.clusters import cluster_of, until_objects
@@ -79,7 +82,7 @@ def wheel(internet: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(internet: int, wheel: Path) -> Environment:
     environment = Environment(wheel.parent / "venv")
     with online(internet):
-        environment.pip("install", wheel)
+        environment.install_pinned(wheel)
     return environment
 
 
@@ -336,8 +339,9 @@ def test_the_recipe_for_go(
         "GOFLAGS": "-buildvcs=false '-gcflags=all=-N -l -dwarf=false'",
         "CGO_ENABLED": "0",
     }
+    recipe = pin_go_modules(commands_below("Go"))
     with online(internet):
-        run("sh", "-ec", commands_below("Go") + "go build orchestra.dev/pb/...", at=project, **variables)
+        run("sh", "-ec", recipe + "go build orchestra.dev/pb/...", at=project, **variables)
     assert "web Running " in run("./list-pods", at=project, **credentials)
     run("./list-pods", at=project, code=1, **credentials | {"ORCHESTRA_TOKEN": "wrong"})
 
@@ -346,7 +350,14 @@ def test_the_recipe_for_go(
 def test_the_recipe_for_node(
     internet: int, installed: Environment, credentials: dict[str, str], tmp_path: Path
 ) -> None:
+    def locked_versions(folder: Path) -> dict[str, str]:
+        packages = json.loads((folder / "package-lock.json").read_text())["packages"]
+        return {name: package["version"] for name, package in packages.items() if name}
+
     shutil.copy(EXAMPLES / "list_pods.cjs", tmp_path)
+    # npm keeps the versions that a project already has.
+    for name in ("package.json", "package-lock.json"):
+        shutil.copy(EXTERNAL_TOOLS / "node" / name, tmp_path)
     variables = {
         "PATH": f"{installed.python.parent}:{os.environ['PATH']}",
         # Node.js ignores the machine's own certificate authorities unless it is told where they are.
@@ -359,5 +370,6 @@ def test_the_recipe_for_node(
     }
     with online(internet):
         run("sh", "-ec", commands_below("Node.js"), at=tmp_path, **variables)
+    assert locked_versions(tmp_path) == locked_versions(EXTERNAL_TOOLS / "node")
     assert "web Running " in run("node", "list_pods.cjs", at=tmp_path, **credentials)
     run("node", "list_pods.cjs", at=tmp_path, code=1, **credentials | {"ORCHESTRA_TOKEN": "wrong"})
