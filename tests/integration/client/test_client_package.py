@@ -305,7 +305,8 @@ async def test_leader_election(installed: Environment, client: Client, credentia
         return (await client.get(LEASE, "default", "example-leader")).spec.holderIdentity
 
     candidate = installed.python, EXAMPLES / "leader_election.py"
-    async with started(*candidate, **credentials) as first:
+    # A script's background jobs ignore SIGINT.
+    async with started("sh", "-c", 'trap "" INT; exec "$@"', "sh", *candidate, **credentials) as first:
         assert [await line_of(first), await line_of(first)] == ["waiting for the Lease", "working"]
         leader = await holder()
         async with started(*candidate, **credentials) as second:
@@ -313,6 +314,7 @@ async def test_leader_election(installed: Environment, client: Client, credentia
             assert await holder() == leader
             first.terminate()
             assert await first.wait() == 0
+            assert await holder() != leader
             assert await line_of(second) == "working"
             assert await holder() not in (leader, "")
 
