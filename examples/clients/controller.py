@@ -15,6 +15,7 @@ from orchestra.pb import apps, meta, policy
 
 NAMESPACE = "default"
 RESYNC_SECONDS = 30
+RETRY_SECONDS = 2
 
 
 def budget_for(deployment: apps.Deployment) -> policy.PodDisruptionBudget:
@@ -31,9 +32,9 @@ def budget_for(deployment: apps.Deployment) -> policy.PodDisruptionBudget:
     return budget
 
 
-async def reconcile(client: Client, deployment: apps.Deployment, *, is_protected: bool) -> None:
+async def reconcile(client: Client, deployment: apps.Deployment) -> None:
     name = deployment.metadata.name
-    if is_protected:
+    if "protect" in deployment.metadata.labels:
         await client.server_apply(budget_for(deployment))
         print(f"{name} is protected", flush=True)
         return
@@ -43,23 +44,38 @@ async def reconcile(client: Client, deployment: apps.Deployment, *, is_protected
             print(f"{name} is no longer protected", flush=True)
 
 
-async def follow(client: Client) -> None:
-    # A watch begins with all existing objects, and survives a change of master.
-    async with client.watch(DEPLOYMENT, NAMESPACE) as events:
-        async for event in events:
-            if event.obj and event.type != "DELETED":
-                try:
-                    await reconcile(client, event.obj, is_protected="protect" in event.obj.metadata.labels)
-                except ApiError as error:
-                    print(f"{event.obj.metadata.name}: {error}", flush=True)
+async def try_to_reconcile(client: Client, deployment: apps.Deployment) -> None:
+    try:
+        await reconcile(client, deployment)
+    except ApiError as error:
+        print(f"{deployment.metadata.name}: {error}", flush=True)
+
+
+async def list_and_watch(client: Client) -> None:
+    """Reconciles all Deployments, and then those that change within RESYNC_SECONDS."""
+    deployments = await client.list(DEPLOYMENT, NAMESPACE)
+    for deployment in deployments:
+        await try_to_reconcile(client, deployment)
+    with contextlib.suppress(TimeoutError):
+        async with (
+            asyncio.timeout(RESYNC_SECONDS),
+            client.watch(DEPLOYMENT, NAMESPACE, revision=deployments.revision) as events,
+        ):
+            async for event in events:
+                if event.obj and event.type != "DELETED":
+                    await try_to_reconcile(client, event.obj)
 
 
 async def main() -> None:
     async with Client(field_manager="budget-controller") as client:
         # Starting over retries what has failed, and restores a budget that someone has deleted.
         while True:
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(follow(client), RESYNC_SECONDS)
+            try:
+                await list_and_watch(client)
+            except ApiError as error:
+                # For example, no master is reachable, or the watch's revision has expired.
+                print(f"cannot watch Deployments: {error}", flush=True)
+                await asyncio.sleep(RETRY_SECONDS)
 
 
 asyncio.run(main())

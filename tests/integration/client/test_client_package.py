@@ -300,6 +300,16 @@ async def test_the_controller(installed: Environment, client: Client, credential
 
 
 @with_cluster
+async def test_the_controller_retries_after_an_error(
+    installed: Environment, credentials: dict[str, str]
+) -> None:
+    refused = credentials | {"ORCHESTRA_TOKEN": "wrong"}
+    async with started(installed.python, EXAMPLES / "controller.py", **refused) as controller:
+        for _ in range(2):
+            assert (await line_of(controller)).startswith("cannot watch Deployments: ")
+
+
+@with_cluster
 async def test_leader_election(installed: Environment, client: Client, credentials: dict[str, str]) -> None:
     async def holder() -> str:
         return (await client.get(LEASE, "default", "example-leader")).spec.holderIdentity
