@@ -5,14 +5,17 @@ curl --no-buffer --request POST localhost:8000
 """
 
 import sys
+import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from orchestra.base.errors import NotFound
 from orchestra.client import SyncClient
 from orchestra.objects.kinds import JOB, POD
 from orchestra.pb import batch, core, meta
 
 NAMESPACE = "default"
+POLL_SECONDS = 0.2
 # Without an image, the command runs from the node's own file system.
 WORK = core.Container(name="work", command=["sh", "-c", "for n in 1 2 3; do echo step $n; sleep 0.3; done"])
 REPORT = batch.Job(
@@ -29,28 +32,30 @@ REPORT = batch.Job(
 client = SyncClient()
 
 
+def outcome_of(job: str) -> str | None:
+    """Returns None until the Job has ended, which is at its deadline at the latest."""
+    try:
+        conditions = client.get(JOB, NAMESPACE, job).status.conditions
+    except NotFound:
+        return "Deleted"
+    for condition in conditions:
+        if condition.type in ("Complete", "Failed") and condition.status == "True":
+            return condition.type
+    return None
+
+
 def output_of(job: str) -> Iterator[bytes]:
-    """Yields the log of the Job's pod as it is written. A pod that is deleted before its start has none."""
-    with client.watch(POD, NAMESPACE, labels=f"job-name={job}") as events:
-        for event in events:
-            if event.type == "DELETED":
-                return
-            if event.obj and event.obj.status.phase != "Pending":
-                with client.logs(NAMESPACE, event.obj.metadata.name, follow=True) as log:
+    """Yields the log of the Job's pod as it is written. A Job may also end before any pod has started."""
+    while True:
+        has_ended = outcome_of(job) is not None
+        for pod in client.list(POD, NAMESPACE, labels=f"job-name={job}"):
+            if pod.status.phase != "Pending":
+                with client.logs(NAMESPACE, pod.metadata.name, follow=True) as log:
                     yield from log
                 return
-
-
-def outcome_of(job: str) -> str:
-    """Waits until the Job has ended."""
-    with client.watch(JOB, NAMESPACE, fields=f"metadata.name={job}") as events:
-        for event in events:
-            if event.type == "DELETED" or event.obj is None:
-                break
-            for condition in event.obj.status.conditions:
-                if condition.type in ("Complete", "Failed") and condition.status == "True":
-                    return condition.type
-    return "Deleted"
+        if has_ended:
+            return
+        time.sleep(POLL_SECONDS)
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -61,7 +66,9 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         for data in output_of(job):
             self.wfile.write(data)
-        self.wfile.write(f"{job}: {outcome_of(job)}\n".encode())
+        while (outcome := outcome_of(job)) is None:
+            time.sleep(POLL_SECONDS)
+        self.wfile.write(f"{job}: {outcome}\n".encode())
 
 
 port = int(sys.argv[1]) if len(sys.argv) > 1 else 8000
