@@ -17,9 +17,14 @@ _CLIENT = os.path.join(_HERE, "orchestra_client_files")
 def _find_product() -> ModuleSpec | None:
     elsewhere = [entry for entry in sys.path if os.path.abspath(entry) not in (_HERE, _CLIENT)]
     for finder in sys.meta_path:
+        # Python 3.11 still allows a finder that has only `find_module`.
+        if not hasattr(finder, "find_spec"):
+            continue
         spec = finder.find_spec("orchestra", elsewhere if finder is PathFinder else None)
-        # Any folder or file of a user may have this name too.
-        if spec and spec.origin and os.path.isdir(os.path.join(os.path.dirname(spec.origin), "cli")):
+        # An import hook may find this very file, and a user's folder may have the same name.
+        if spec is None or spec.origin is None or not spec.submodule_search_locations:
+            continue
+        if os.path.isdir(os.path.join(os.path.dirname(spec.origin), "cli")):
             return spec
     return None
 

@@ -148,7 +148,13 @@ def test_a_project_gets_types_and_protos(installed: Environment, tmp_path: Path)
 def test_a_target_folder_needs_no_pth_file(wheel: Path, tmp_path: Path) -> None:
     environment = Environment(tmp_path / "venv")
     environment.pip("install", "--no-deps", "--target", tmp_path / "target", wheel)
-    location = environment.run("-c", PRINTS_LOCATION, PYTHONPATH=str(tmp_path / "target"))
+    # The application has a package `cli` too, an import hook like those of tracing libraries, and a legacy one.
+    (tmp_path / "target" / "cli").mkdir()
+    hooks = (
+        "import sys; from types import SimpleNamespace as Hook; from importlib.machinery import PathFinder; "
+        "sys.meta_path[:0] = Hook(find_spec=PathFinder.find_spec), Hook(find_module=lambda *_: None); "
+    )
+    location = environment.run("-c", hooks + PRINTS_LOCATION, PYTHONPATH=str(tmp_path / "target"))
     assert location.startswith(str(tmp_path / "target"))
 
 
