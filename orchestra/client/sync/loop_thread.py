@@ -5,6 +5,7 @@ A forked child inherits the parent's loop but not its thread, so it starts its o
 
 import asyncio
 import concurrent.futures
+import contextlib
 import os
 import sys
 import threading
@@ -64,10 +65,19 @@ class LoopThread:
             if self._loop is None:
                 # Not `new_event_loop`, whose result depends on the program's policy.
                 loop = asyncio.SelectorEventLoop()
-                self._thread = threading.Thread(target=loop.run_forever, name="orchestra-client", daemon=True)
+                self._thread = threading.Thread(
+                    target=_run_forever, args=(loop,), name="orchestra-client", daemon=True
+                )
                 self._thread.start()
                 self._loop = loop
         return asyncio.run_coroutine_threadsafe(call(), self._loop)
+
+
+def _run_forever(loop: asyncio.AbstractEventLoop) -> None:
+    while True:
+        # `sys.exit` in a callback stops a loop. Its task has the exception too, and passes it to the caller.
+        with contextlib.suppress(SystemExit, KeyboardInterrupt):
+            loop.run_forever()
 
 
 # By process id, because a server that forks in C, such as uWSGI, may not run Python's fork handlers.

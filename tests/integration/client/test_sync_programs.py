@@ -18,6 +18,8 @@ import asyncio, os, signal, sys, threading
 from concurrent.futures import ThreadPoolExecutor
 from orchestra.base.errors import Unavailable, UsageError
 from orchestra.client import Client, Credentials, SyncClient
+from orchestra.pb import core
+from tests.waiting import until_blocking
 
 client = SyncClient(sys.argv[1], deadline_seconds={DEADLINE_SECONDS})
 
@@ -32,6 +34,13 @@ def open_watch():
 
 def next_name(watch):
     return next(event.obj.metadata.name for event in watch if event.obj)
+
+def cause_a_warning(until):
+    labels = {{"pod-security.kubernetes.io/warn": "restricted"}}
+    client.patch("namespaces", "", "default", {{"metadata": {{"labels": labels}}}})
+    pod = core.Pod(metadata={{"name": "p", "namespace": "default"}})
+    pod.spec.containers.add(name="c", image="c")
+    until_blocking(lambda: client.create(pod, dry_run=True), lambda _: until())
 
 def error_of(function):
     try:
@@ -112,16 +121,18 @@ threading.Thread(target=list, args=(open_watch(),), daemon=True).start()
 threading.Thread(target=lambda: (threading.main_thread().join(), SyncClient(sys.argv[1]).version())).start()
 """,
     "call-in-a-callback": """
-from tests.waiting import until_blocking
-
 errors = []
 client = SyncClient(sys.argv[1], on_warning=lambda _: errors.append(error_of(client.version)))
-labels = {"pod-security.kubernetes.io/warn": "restricted"}
-client.patch("namespaces", "", "default", {"metadata": {"labels": labels}})
-metadata = {"name": "p", "namespace": "default"}
-pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"containers": [{"name": "c", "image": "c"}]}}
-until_blocking(lambda: client.create(pod, dry_run=True), lambda _: errors)
+cause_a_warning(until=lambda: errors)
 assert "cannot make calls" in errors[0]
+""",
+    "exit-in-a-callback": """
+client = SyncClient(sys.argv[1], on_warning=sys.exit)
+try:
+    cause_a_warning(until=lambda: False)
+except SystemExit as error:
+    assert "PodSecurity" in error.code
+client.version()
 """,
     "failed-handshake": """
 from orchestra.security.pki.certificates import reproducible_authority
