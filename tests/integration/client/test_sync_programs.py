@@ -14,7 +14,7 @@ from tests.waiting import DEADLINE_SECONDS
 pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 PRELUDE = f"""
-import asyncio, os, signal, sys, threading
+import asyncio, os, signal, sys, threading, traceback
 from concurrent.futures import ThreadPoolExecutor
 from orchestra.base.errors import Unavailable, UsageError
 from orchestra.client import Client, Credentials, SyncClient
@@ -95,8 +95,17 @@ with ThreadPoolExecutor(8) as pool:
     "interrupt": """
 signal.signal(signal.SIGINT, signal.default_int_handler)
 watch = open_watch()
+
+def main_thread_waits():
+    stack = traceback.extract_stack(sys._current_frames()[threading.main_thread().ident])
+    return stack[-1].name == "wait" and any(frame.name == "next_name" for frame in stack)
+
+def interrupt():
+    until_blocking(main_thread_waits)
+    os.kill(os.getpid(), signal.SIGINT)
+
+threading.Thread(target=interrupt).start()
 try:
-    threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)).start()
     next_name(watch)
 except KeyboardInterrupt:
     create("afterwards")
