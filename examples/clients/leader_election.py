@@ -82,7 +82,10 @@ async def release(client: Client) -> None:
     """Lets another copy take over at once. If this fails, the Lease expires."""
     with contextlib.suppress(TimeoutError, *TEMPORARY_ERRORS):
         async with asyncio.timeout(RENEW_DEADLINE_SECONDS):
-            while (lease := await client.get(LEASE, NAMESPACE, NAME)).spec.holderIdentity == IDENTITY:
+            while True:
+                lease = await client.get(LEASE, NAMESPACE, NAME)
+                if lease.spec.holderIdentity != IDENTITY:
+                    return
                 # A renewal that was cancelled may still take effect.
                 with contextlib.suppress(Conflict):
                     await write(client, lease, "")

@@ -97,10 +97,10 @@ def imports_from(graph: grimp.ImportGraph, *roots: str) -> set[str]:
     found: set[str] = set()
     pending = set(roots)
     while pending:
-        found.add(module := pending.pop())
-        pending |= (
-            (graph.find_modules_directly_imported_by(module) | {module.rpartition(".")[0]}) - found - {""}
-        )
+        module = pending.pop()
+        found.add(module)
+        package = module.rpartition(".")[0] or module
+        pending |= {package, *graph.find_modules_directly_imported_by(module)} - found
     return found
 
 
