@@ -4,6 +4,7 @@ One file has them all, so that they share a wheel and a cluster.
 """
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -30,10 +31,12 @@ from orchestra_agent.network.kernel import netns
 from tests.integration.client.installations import (
     CLIENT_PACKAGE,
     EXAMPLES,
+    EXTERNAL_TOOLS,
     ROOT,
     Environment,
     build_wheel,
     check_types_and_protos,
+    pin_go_modules,
     run,
 )
 from tests.integration.clusters import cluster_of, until_objects
@@ -79,7 +82,7 @@ def wheel(internet: int, tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(internet: int, wheel: Path) -> Environment:
     environment = Environment(wheel.parent / "venv")
     with online(internet):
-        environment.pip("install", wheel)
+        environment.install_pinned(wheel)
     return environment
 
 
@@ -94,10 +97,10 @@ def imports_from(graph: grimp.ImportGraph, *roots: str) -> set[str]:
     found: set[str] = set()
     pending = set(roots)
     while pending:
-        found.add(module := pending.pop())
-        pending |= (
-            (graph.find_modules_directly_imported_by(module) | {module.rpartition(".")[0]}) - found - {""}
-        )
+        module = pending.pop()
+        found.add(module)
+        package = module.rpartition(".")[0] or module
+        pending |= {package, *graph.find_modules_directly_imported_by(module)} - found
     return found
 
 
@@ -145,7 +148,13 @@ def test_a_project_gets_types_and_protos(installed: Environment, tmp_path: Path)
 def test_a_target_folder_needs_no_pth_file(wheel: Path, tmp_path: Path) -> None:
     environment = Environment(tmp_path / "venv")
     environment.pip("install", "--no-deps", "--target", tmp_path / "target", wheel)
-    location = environment.run("-c", PRINTS_LOCATION, PYTHONPATH=str(tmp_path / "target"))
+    # The application has a package `cli` too, an import hook like those of tracing libraries, and a legacy one.
+    (tmp_path / "target" / "cli").mkdir()
+    hooks = (
+        "import sys; from types import SimpleNamespace as Hook; from importlib.machinery import PathFinder; "
+        "sys.meta_path[:0] = Hook(find_spec=PathFinder.find_spec), Hook(find_module=lambda *_: None); "
+    )
+    location = environment.run("-c", hooks + PRINTS_LOCATION, PYTHONPATH=str(tmp_path / "target"))
     assert location.startswith(str(tmp_path / "target"))
 
 
@@ -297,12 +306,23 @@ async def test_the_controller(installed: Environment, client: Client, credential
 
 
 @with_cluster
+async def test_the_controller_retries_after_an_error(
+    installed: Environment, credentials: dict[str, str]
+) -> None:
+    refused = credentials | {"ORCHESTRA_TOKEN": "wrong"}
+    async with started(installed.python, EXAMPLES / "controller.py", **refused) as controller:
+        for _ in range(2):
+            assert (await line_of(controller)).startswith("cannot watch Deployments: ")
+
+
+@with_cluster
 async def test_leader_election(installed: Environment, client: Client, credentials: dict[str, str]) -> None:
     async def holder() -> str:
         return (await client.get(LEASE, "default", "example-leader")).spec.holderIdentity
 
     candidate = installed.python, EXAMPLES / "leader_election.py"
-    async with started(*candidate, **credentials) as first:
+    # A script's background jobs ignore SIGINT.
+    async with started("sh", "-c", 'trap "" INT; exec "$@"', "sh", *candidate, **credentials) as first:
         assert [await line_of(first), await line_of(first)] == ["waiting for the Lease", "working"]
         leader = await holder()
         async with started(*candidate, **credentials) as second:
@@ -310,6 +330,7 @@ async def test_leader_election(installed: Environment, client: Client, credentia
             assert await holder() == leader
             first.terminate()
             assert await first.wait() == 0
+            assert await holder() != leader
             assert await line_of(second) == "working"
             assert await holder() not in (leader, "")
 
@@ -336,8 +357,9 @@ def test_the_recipe_for_go(
         "GOFLAGS": "-buildvcs=false '-gcflags=all=-N -l -dwarf=false'",
         "CGO_ENABLED": "0",
     }
+    recipe = pin_go_modules(commands_below("Go"))
     with online(internet):
-        run("sh", "-ec", commands_below("Go") + "go build orchestra.dev/pb/...", at=project, **variables)
+        run("sh", "-ec", recipe + "go build orchestra.dev/pb/...", at=project, **variables)
     assert "web Running " in run("./list-pods", at=project, **credentials)
     run("./list-pods", at=project, code=1, **credentials | {"ORCHESTRA_TOKEN": "wrong"})
 
@@ -346,7 +368,14 @@ def test_the_recipe_for_go(
 def test_the_recipe_for_node(
     internet: int, installed: Environment, credentials: dict[str, str], tmp_path: Path
 ) -> None:
+    def locked_versions(folder: Path) -> dict[str, str]:
+        packages = json.loads((folder / "package-lock.json").read_text())["packages"]
+        return {name: package["version"] for name, package in packages.items() if name}
+
     shutil.copy(EXAMPLES / "list_pods.cjs", tmp_path)
+    # npm keeps the versions that a project already has.
+    for name in ("package.json", "package-lock.json"):
+        shutil.copy(EXTERNAL_TOOLS / "node" / name, tmp_path)
     variables = {
         "PATH": f"{installed.python.parent}:{os.environ['PATH']}",
         # Node.js ignores the machine's own certificate authorities unless it is told where they are.
@@ -359,5 +388,6 @@ def test_the_recipe_for_node(
     }
     with online(internet):
         run("sh", "-ec", commands_below("Node.js"), at=tmp_path, **variables)
+    assert locked_versions(tmp_path) == locked_versions(EXTERNAL_TOOLS / "node")
     assert "web Running " in run("node", "list_pods.cjs", at=tmp_path, **credentials)
     run("node", "list_pods.cjs", at=tmp_path, code=1, **credentials | {"ORCHESTRA_TOKEN": "wrong"})
