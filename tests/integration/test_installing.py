@@ -61,7 +61,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Environment:
     """An environment with only the wheel and pytest."""
     environment = Environment(tmp_path_factory.mktemp("installed") / "venv")
-    environment.pip("install", wheel, f"pytest=={pytest.__version__}")
+    environment.install_pinned(wheel, "pytest")
     return environment
 
 
