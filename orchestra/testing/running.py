@@ -28,9 +28,9 @@ from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import core
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import access, services
+from orchestra.testing.cleaner import FOLDER_PREFIX, FOLDER_VARIABLE, Cleaner, Settings
 from orchestra.testing.errors import ClusterError, FaultError
 from orchestra.testing.faults import ActiveFault, Faults
-from orchestra.testing.keeper import FOLDER_PREFIX, FOLDER_VARIABLE, Keeper, Settings
 from orchestra.testing.machines import switch
 from orchestra.testing.machines.daemons import Daemons
 from orchestra.testing.machines.machine import Machine
@@ -47,7 +47,7 @@ _STATUS_SECONDS: Final = 2.0
 
 @dataclass(frozen=True)
 class Options:
-    """See `Cluster`."""
+    """The arguments of `Cluster`."""
 
     nodes: int
     masters: int
@@ -67,7 +67,7 @@ class RunningCluster:
     """`start` sets the attributes that have no value before. `stop` is needed after a failed start too."""
 
     folder: Path
-    keeper: Keeper
+    cleaner: Cleaner
     daemons: Daemons
     faults: Faults
     server: str
@@ -88,6 +88,8 @@ class RunningCluster:
         # What has happened, for the report of a failed test.
         self.timeline: list[str] = []
         self.had_faults = False
+        # The images that `load_image` has stored on the masters, by their qualified names.
+        self.pushed_images: set[str] = set()
 
     def _note(self, text: str) -> None:
         self.timeline.append(f"{time.monotonic() - self._started_at:6.1f} s  {text}")
@@ -97,7 +99,7 @@ class RunningCluster:
         self._crashed.set()
 
     async def start(self) -> None:
-        """Raises: ClusterError."""
+        """Returns when all nodes are ready. Raises: ClusterError."""
         try:
             async with asyncio.timeout(_READY_SECONDS):
                 await first_of(self._start(), self._crashed.wait())
@@ -117,7 +119,7 @@ class RunningCluster:
         if not self.why_shared:
             self.switch = switch.Switch()
             self._resources.callback(self.switch.close)
-        registries = await self._start_keeper()
+        registries = await self._start_cleaner()
         no_proxy = ",".join(
             filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), switch.GATEWAY])
         )
@@ -143,11 +145,11 @@ class RunningCluster:
             each.metadata.name: [*map(ip_network, each.spec.podCIDRs)] for each in nodes
         }
 
-    async def _start_keeper(self) -> Path:
+    async def _start_cleaner(self) -> Path:
         """Creates the folder and the gateway's sockets. Returns the path of the agents' registries.yaml."""
         options = self._options
         if options.data_dir is None:
-            self.folder = Path(tempfile.mkdtemp(prefix=FOLDER_PREFIX)).resolve()
+            self.folder = Path(tempfile.gettempdir(), f"{FOLDER_PREFIX}{os.urandom(8).hex()}").resolve()
         else:
             self.folder = options.data_dir.resolve()
             self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -173,8 +175,9 @@ class RunningCluster:
                 str(self.folder), options.data_dir is not None, secret, options.internet,
                 test_process, cache.fileno(), outbound, dns,
             )  # fmt: skip
-            self.keeper = await Keeper.start(settings)
-            self._resources.push_async_callback(_clean_up, self.keeper)
+            self.cleaner = await Cleaner.start(settings)
+            self._resources.push_async_callback(_clean_up, self.cleaner)
+        self.folder.mkdir(mode=0o700, exist_ok=True)
         registries = self.folder / "registries.yaml"
         access.write_secret(registries, registries_file(f"{host}:{cache_port}", secret))
         return registries
@@ -208,7 +211,7 @@ class RunningCluster:
             )  # fmt: skip
 
     async def stop(self) -> None:
-        """Raises: ClusterError if something is left."""
+        """Removes the cluster. Raises: ClusterError if something is left."""
         await asyncio.gather(*(probe.stop() for probe in self.probes), return_exceptions=True)
         await self._resources.aclose()
 
@@ -236,13 +239,15 @@ class RunningCluster:
         token = await self.client.create_join_token(master=True)
         if name in self.daemons.masters:
             await self.discard_master(name)
-        await self.daemons.add_master(name, ["--token", token.join_string, *flags])
+        async with self.faults.changing:
+            await self.daemons.add_master(name, token.join_string, flags)
         self._note(f"{name} joins")
         return self.daemons.machines[name]
 
     async def discard_master(self, name: str) -> None:
-        self.faults.forget(name)
-        await self.daemons.discard_master(name)
+        async with self.faults.changing:
+            self.faults.forget(name)
+            await self.daemons.discard_master(name)
         # They would hang.
         for task in self._relays.connections_through(name):
             task.cancel()
@@ -266,7 +271,7 @@ class RunningCluster:
         return [*self._relays.connections_through(machine), *requests]
 
     async def undo(self, faults: Sequence[ActiveFault], *, wait: bool) -> None:
-        """Raises: FaultError if `wait` is set, and the machines do not come back."""
+        """Ends faults. Raises: FaultError if `wait` is set, and the machines do not come back."""
         ended = [fault for fault in faults if await self.faults.undo(fault)]
         for fault in ended:
             self._note(f"end of the {describe(fault.spec)}")
@@ -325,6 +330,6 @@ class RunningCluster:
         return self._addresses[key]
 
 
-async def _clean_up(process: Keeper) -> None:
+async def _clean_up(process: Cleaner) -> None:
     if problem := await process.clean_up():
         raise ClusterError(f"the cluster cannot be removed: {problem}")

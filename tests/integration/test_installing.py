@@ -1,9 +1,7 @@
 """Installed from a source distribution, with the oldest packages that it allows, every program can be loaded."""
 
-import os
 import re
 import shutil
-import subprocess
 import sys
 import zipfile
 from importlib.metadata import requires
@@ -15,6 +13,15 @@ import orchestra
 import orchestra.pb
 from orchestra.hosts.fleet.bundles.source import running_source
 from scripts.generators import page_libraries
+from scripts.harness.own_network import own_network
+from tests.integration.client.installations import (
+    Environment,
+    build_wheel,
+    check_types_and_protos,
+    copy_checkout,
+    run,
+)
+from tests.integration.testing.projects import check_readme_test
 
 pytestmark = pytest.mark.online
 
@@ -45,28 +52,30 @@ def test_generated_code_takes_every_version_that_is_allowed() -> None:
     assert not re.search(r"grpc_(health|reflection|status)", messages + services)
 
 
-def run(*words: str, at: Path, **variables: str) -> str:
-    # pip reads 0 as "do not compile". Unlike the flag, the variable also reaches the environment of the build.
-    environment = {**os.environ, "PIP_COMPILE": "0", **variables}
-    done = subprocess.run(words, cwd=at, env=environment, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_wheel(tmp_path_factory.mktemp("product"), ".")
 
 
-def copy_checkout(target: Path) -> None:
-    names = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", at=ROOT).split("\0")
-    for name in filter(None, names):
-        if (ROOT / name).is_file() and not name.startswith("tests/"):
-            (target / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, target / name)
+@pytest.fixture(scope="module")
+def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Environment:
+    """An environment with only the wheel and pytest."""
+    environment = Environment(tmp_path_factory.mktemp("installed") / "venv")
+    environment.install_pinned(wheel, "pytest")
+    return environment
+
+
+def test_the_wheel_has_types_and_protos(installed: Environment, tmp_path: Path) -> None:
+    check_types_and_protos(installed, tmp_path)
+
+
+def test_the_readme_test_needs_only_the_wheel_and_pytest(installed: Environment, tmp_path: Path) -> None:
+    with own_network():
+        check_readme_test(tmp_path, python=installed.python)
 
 
 @pytest.mark.exhaustive
-def test_the_wheel_has_the_examples(tmp_path: Path) -> None:
-    copy_checkout(tmp_path / "source")
-    run(sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "./source", at=tmp_path)
-    (wheel,) = tmp_path.glob("*.whl")
-    shutil.rmtree(tmp_path / "source")
+def test_the_wheel_has_the_examples(wheel: Path, tmp_path: Path) -> None:
     shutil.unpack_archive(wheel, tmp_path / "site", "zip")
 
     def python(*words: str) -> str:

@@ -1,7 +1,7 @@
 """The process that removes a test cluster, also if the test was killed. Until then it serves the gateway.
 
-It starts before everything else, in a session of its own, and stays in the host's network. Each line of its
-standard input is JSON: first the settings, then requests to load images, which it answers on standard output.
+It starts before the folder exists, in a session of its own, and stays in the host's network. Each line of its
+standard input is a request to load images, as JSON, which it answers on standard output.
 It cleans up at an empty line, at the end of its input, or when the test's process ends.
 """
 
@@ -13,9 +13,10 @@ import os
 import signal
 import socket
 import sys
+import tempfile
 import time
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from orchestra.aio.waiting import first_of, run_to_completion
 from orchestra.base.errors import OrchestraError
@@ -25,13 +26,15 @@ from orchestra.testing.gateway import Gateway
 FOLDER_PREFIX: Final = "orchestra-test-"
 # Every master, agent and machine of a cluster has the cluster's folder in this environment variable.
 FOLDER_VARIABLE: Final = "ORCHESTRA_TEST_FOLDER"
-# The keeper locks this file in the folder.
-_LOCK_FILE: Final = "keeper.lock"
+# The cleaner locks this file in the folder.
+_LOCK_FILE: Final = "cleaner.lock"
+_SETTINGS_VARIABLE: Final = "ORCHESTRA_TEST_CLEANER"
 _KILL_SECONDS: Final = 30.0
+_ERROR_LINES: Final = 10
 
 
 class Settings(NamedTuple):
-    """The first line of the keeper's standard input, as JSON."""
+    """What the cleaner gets as JSON in its environment, which other users cannot read."""
 
     folder: str
     # Whether the folder stays, with its logs and data.
@@ -45,28 +48,29 @@ class Settings(NamedTuple):
     dns: int
 
 
-class Keeper:
+class Cleaner:
     """The test's side."""
 
-    def __init__(self, process: asyncio.subprocess.Process) -> None:
+    def __init__(self, process: asyncio.subprocess.Process, log: IO[bytes]) -> None:
         self._process = process
+        self._log = log
         self._asking = asyncio.Lock()
 
     @classmethod
-    async def start(cls, settings: Settings) -> "Keeper":
+    async def start(cls, settings: Settings) -> "Cleaner":
         descriptors = (settings.test_process, settings.cache, settings.outbound, settings.dns)
-        with Path(settings.folder, "keeper.log").open("ab") as log:  # noqa: ASYNC230
+        with contextlib.ExitStack() as on_error:
+            log = on_error.enter_context(tempfile.TemporaryFile())
             process = await asyncio.create_subprocess_exec(
                 sys.executable, "-P", "-X", "utf8", "-m", __name__, stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE, stderr=log, pass_fds=[fd for fd in descriptors if fd >= 0],
-                cwd="/", start_new_session=True,
+                cwd="/", env={**os.environ, _SETTINGS_VARIABLE: json.dumps(settings)}, start_new_session=True,
             )  # fmt: skip
-        assert process.stdin is not None
-        process.stdin.write(f"{json.dumps(settings)}\n".encode())
-        return cls(process)
+            on_error.pop_all()
+        return cls(process, log)
 
     async def load_images(self, archive: Path, name: str) -> list[str]:
-        """See `ImageCache.load`. Raises: ClusterError."""
+        """Makes the image cache serve an archive's images, and returns their names. Raises: ClusterError."""
         # A cancelled caller must not leave its answer to the next one.
         answer = await run_to_completion(self._ask([str(archive), name]))
         if isinstance(answer, str):
@@ -79,15 +83,18 @@ class Keeper:
         async with self._asking:
             self._process.stdin.write(f"{json.dumps(request)}\n".encode())
             line = await self._process.stdout.readline()
-        answer: list[str] | str = json.loads(line) if line else "the cluster's keeper has ended"
+        answer: list[str] | str = json.loads(line) if line else "the cluster's cleaner has ended"
         return answer
 
     async def clean_up(self) -> str:
         """Has the cluster removed. Returns what has failed, or ""."""
-        output, _ = await self._process.communicate(b"\n")
-        if not self._process.returncode:
-            return ""
-        return output.decode(errors="replace").strip() or f"its keeper ended with {self._process.returncode}"
+        with self._log:
+            await self._process.communicate(b"\n")
+            if not self._process.returncode:
+                return ""
+            self._log.seek(0)
+            last_lines = self._log.read().decode(errors="replace").splitlines()[-_ERROR_LINES:]
+        return "\n".join(last_lines) or f"its cleaner ended with {self._process.returncode}"
 
 
 def _marked_processes(folder: Path) -> list[int]:
@@ -128,7 +135,7 @@ async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
 
 
 async def _remove_abandoned(parent: Path) -> None:
-    """Removes this user's clusters whose keepers were killed too."""
+    """Removes this user's clusters whose cleaners were killed too."""
     for folder in parent.glob(f"{FOLDER_PREFIX}*"):
         try:
             # Not `open`, which would create the file of a cluster that is just starting.
@@ -140,7 +147,7 @@ async def _remove_abandoned(parent: Path) -> None:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 await remove_cluster(folder, keeps_folder=False)
         except (BlockingIOError, FileNotFoundError):
-            # Its keeper lives, or has just removed it.
+            # Its cleaner lives, or has just removed it.
             continue
         finally:
             os.close(lock)
@@ -153,11 +160,12 @@ def _lock(folder: Path) -> None:
     os.rename(folder / f"{_LOCK_FILE}.new", folder / _LOCK_FILE)
 
 
-async def _answer_requests(requests: asyncio.StreamReader, gateway: Gateway) -> None:
+async def _answer_requests(requests: asyncio.StreamReader, gateway: Gateway, folder: Path) -> None:
     while line := (await requests.readline()).strip():
         archive, name = json.loads(line)
         try:
-            print(json.dumps(await gateway.image_cache().load(Path(archive), name)), flush=True)
+            names = await gateway.image_cache().load(Path(archive), name, scratch=folder)
+            print(json.dumps(names), flush=True)
         except OrchestraError as error:
             print(json.dumps(str(error)), flush=True)
 
@@ -166,7 +174,7 @@ async def _keep() -> None:
     loop = asyncio.get_running_loop()
     requests = asyncio.StreamReader()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(requests), sys.stdin)
-    settings = Settings(*json.loads(await requests.readline()))
+    settings = Settings(*json.loads(os.environ.pop(_SETTINGS_VARIABLE)))
     folder = Path(settings.folder)
     end = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
@@ -175,12 +183,13 @@ async def _keep() -> None:
     loop.add_reader(settings.test_process, end.set)
     try:
         if not settings.keeps_folder:
+            folder.mkdir(mode=0o700, exist_ok=True)
             _lock(folder)
         gateway = Gateway(settings.cache_secret, internet=settings.internet)
         descriptors = (settings.cache, settings.outbound, settings.dns)
         cache, outbound, dns = (socket.socket(fileno=fd) if fd >= 0 else None for fd in descriptors)
         async with gateway.serving(cache, outbound, dns):
-            await first_of(end.wait(), _answer_requests(requests, gateway))
+            await first_of(end.wait(), _answer_requests(requests, gateway, folder))
     finally:
         loop.remove_reader(settings.test_process)
         await remove_cluster(folder, keeps_folder=settings.keeps_folder)
@@ -192,7 +201,7 @@ def main() -> int:
     try:
         asyncio.run(_keep())
     except (OrchestraError, OSError) as error:
-        print(error)
+        print(error, file=sys.stderr)
         return 1
     return 0
 
