@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from orchestra.chaos.applications import Application, Inventory, applications_of
 from orchestra.objects import volumes
+from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.mirrors import why_not_redundant
 from orchestra.pb.api_v1_pb2 import ClusterMember
 
@@ -60,31 +61,35 @@ def _regressions(before: ClusterState, now: ClusterState) -> Iterator[tuple[str,
             # A workload is missing only if somebody has deleted it, or scaled it to zero.
             if was.template is None:
                 yield key, "has no pod"
-        elif len(application.ready_pods) < min(len(was.ready_pods), application.desired):
-            yield key, readiness_text(application)
+        elif _ready_count(application) < min(_ready_count(was), application.desired):
+            yield key, _readiness_text(application)
 
 
-def unsettled(state: ClusterState) -> dict[str, str]:
-    """Returns the applications that are starting, or still have temporary replicas, with their states."""
-    found = {}
-    for key, application in state.applications.items():
-        if len(application.ready_pods) < application.desired:
-            found[key] = readiness_text(application)
-        elif has_temporary_replicas(application):
-            found[key] = "still has a temporary replica"
-    return found
+def starting(state: ClusterState) -> dict[str, str]:
+    """Returns the applications that lack ready pods, with their states."""
+    applications = state.applications.items()
+    return {key: _readiness_text(each) for key, each in applications if _ready_count(each) < each.desired}
 
 
-def has_temporary_replicas(application: Application) -> bool:
-    return len(application.originals) < len(application.pods)
+def covered_for(node: str, state: ClusterState) -> dict[str, str]:
+    """Returns the applications that would survive the loss of a node only thanks to an earlier loss."""
+    return {
+        key: "still has a temporary replica"
+        for key, each in state.applications.items()
+        if each.nodes == [node] and len(each.originals) < len(each.pods)
+    }
 
 
-def readiness_text(application: Application) -> str:
-    return f"has {len(application.ready_pods)} of {application.desired} pods ready"
+def _ready_count(application: Application) -> int:
+    return sum(map(is_ready, application.originals))
+
+
+def _readiness_text(application: Application) -> str:
+    return f"has {_ready_count(application)} of {application.desired} pods ready"
 
 
 def summary_of(problems: Mapping[str, str]) -> str:
-    """Returns the first few of the problems that `unrecovered` or `unsettled` has found, as a phrase."""
+    """Returns the first few of the problems that a function above has found, as a phrase."""
     shown = [f"{name} {problem}" for name, problem in list(problems.items())[:3]]
     rest = len(problems) - len(shown)
     return ", ".join(shown) + (f", and {rest} more" if rest else "")

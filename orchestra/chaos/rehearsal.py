@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError, PreconditionFailed, UsageError
@@ -82,7 +83,7 @@ class Rehearsal:
 
     async def run(self, plans: Sequence[NodePlan]) -> RehearsalResult:
         """Takes away the nodes that `plan` has returned."""
-        first = await self._settled_state()
+        first = await self._wait_out(health.starting, _STARTING_SECONDS)
         if not first.running_applications:
             raise OrchestraError(
                 "nothing was injected, because no application has a ready pod: see `orchestra why`"
@@ -103,27 +104,22 @@ class Rehearsal:
         verdicts = turns.verdicts_of(first, weaknesses, done, self._settings.max_gap)
         return RehearsalResult(self._settings, done, verdicts)
 
-    async def _read_state(self) -> ClusterState:
-        return await patiently(lambda: read_state(self._client, self._settings.namespace))
-
-    async def _settled_state(self) -> ClusterState:
-        began = now()
+    async def _wait_out(self, find: Callable[[ClusterState], dict[str, str]], seconds: float) -> ClusterState:
+        """Returns the state once `find` finds no problem in it, or after this long."""
+        deadline = now() + seconds
         has_logged = False
         while True:
-            state = await self._read_state()
-            problems = health.unsettled(state)
-            has_temporary = any(map(health.has_temporary_replicas, state.applications.values()))
-            if not problems or now() > began + (
-                _TEMPORARY_REPLICA_SECONDS if has_temporary else _STARTING_SECONDS
-            ):
+            state = await patiently(lambda: read_state(self._client, self._settings.namespace))
+            problems = find(state)
+            if not problems or now() > deadline:
                 return state
             if not has_logged:
-                self._log(f"Waiting, because {health.summary_of(problems)}.")
+                self._log(f"Waiting up to {seconds:g} s, because {health.summary_of(problems)}.")
                 has_logged = True
             await asyncio.sleep(POLL_SECONDS)
 
     async def _take_away(self, node: str, first: ClusterState) -> Turn:
-        before = await self._read_state()
+        before = await self._wait_out(partial(health.covered_for, node), _TEMPORARY_REPLICA_SECONDS)
         plan = await self._plan_node(node, before)
         if plan.fault is None:
             return Turn(node, plan.skipped)
@@ -256,8 +252,7 @@ class _NodeTurn:
             self._pod_outages.add(now() - started, turns.without_ready_pods(self._before, state, ""))
             problems = dict.fromkeys(self._silent_services() & state.applications.keys(), "does not answer")
             problems |= health.unrecovered(self._before, state)
-            has_temporary = any(map(health.has_temporary_replicas, state.applications.values()))
-            if not (problems or has_temporary) or now() > deadline:
+            if not problems or now() > deadline:
                 return problems
 
     def _downtimes(self, first: ClusterState, started: float, finished: float) -> dict[str, Downtime]:

@@ -135,6 +135,9 @@ def _conclusion(result: RehearsalResult) -> str:
         return f"FAILED: {failed} of {len(result.verdicts)} applications ({scope})."
     if not result.passed:
         return f"FAILED: {'the cluster has not recovered' if taken else 'nothing was tested'} ({scope})."
+    if incomplete := sum(not verdict.is_complete for verdict in result.verdicts):
+        count = f"{incomplete} of {len(result.verdicts)} applications"
+        return f"PASSED, but {count} were not fully tested ({scope})."
     return f"PASSED ({scope})."
 
 
@@ -147,6 +150,7 @@ def report_json(result: RehearsalResult) -> dict[str, object]:
             {
                 "application": verdict.application,
                 "passed": verdict.passed,
+                "fullyTested": verdict.is_complete,
                 "findings": list(verdict.findings),
                 "weaknesses": [asdict(each) for each in verdict.weaknesses],
             }

@@ -78,6 +78,8 @@ class Verdict:
     weaknesses: tuple[Weakness, ...]
     # The other applications that were unavailable in a turn that this one has failed.
     down_together: tuple[str, ...] = ()
+    # False if it was not measured without one of its own nodes.
+    is_complete: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,12 +166,14 @@ def _verdict(
             key, False, ("not tested, because it had no ready pod: see `orchestra why`",), weaknesses
         )
     passed = True
+    is_complete = True
     findings = []
     down_together: set[str] = set()
     for turn in turns:
         downtime = turn.downtimes.get(key)
         if downtime is None:
             if turn.node in application.nodes:
+                is_complete = False
                 findings.append(f"not tested without its node {turn.node}")
         elif downtime.outages:
             findings.append(_outage_text(turn, downtime))
@@ -179,7 +183,9 @@ def _verdict(
         if key in turn.unrecovered:
             passed = False
             findings.append(f"not recovered after node {turn.node} returned: it {turn.unrecovered[key]}")
-    return Verdict(key, passed, tuple(findings), weaknesses, tuple(sorted(down_together - {key})))
+    return Verdict(
+        key, passed, tuple(findings), weaknesses, tuple(sorted(down_together - {key})), is_complete
+    )
 
 
 def _outage_text(turn: Turn, downtime: Downtime) -> str:
@@ -188,5 +194,5 @@ def _outage_text(turn: Turn, downtime: Downtime) -> str:
     else:
         text = f"unavailable for {downtime.longest:.1f} s without node {turn.node}"
     if downtime.is_excused:
-        text += ", only because the rehearsal had moved its pods there: `orchestra rebalance` spreads them"
+        text += ", only because the rehearsal had moved its pods there: run `orchestra rebalance`"
     return text

@@ -1,7 +1,7 @@
 import json
 from dataclasses import replace
 
-from orchestra.chaos.health import ClusterState, unrecovered, unsettled
+from orchestra.chaos.health import ClusterState, covered_for, starting, unrecovered
 from orchestra.chaos.rehearsal_report import ASCII, UNICODE, WIDTH, report_json, report_text
 from orchestra.chaos.turns import (
     Downtime,
@@ -78,6 +78,7 @@ def test_what_passes():
 def test_a_weakness_without_an_outage_is_reported_and_so_is_a_skipped_node():
     result = result_of(web("n1", "n2", containers=[{"name": "a"}]), turn("n1"), Turn("n2", "skipped"))
     assert result.passed
+    assert "PASSED, but 1 of 1 applications were not fully tested" in report_text(result, ASCII)
     assert "WEAK  deployment/web: not tested without its node n2\n      It has no readiness" in report_text(
         result, ASCII
     )
@@ -129,6 +130,11 @@ def test_recovery_is_measured_against_the_state_before():
     assert not unrecovered(before, ClusterState.of(web("n1"), before.masters))
 
 
-def test_a_temporary_replica_must_go_before_a_rehearsal():
-    pods = [pod("a", "n1"), pod("b", "n2", annotations={STANDS_IN_FOR: "a"})]
-    assert unsettled(ClusterState.of(replace(web("n1"), pods=pods))) == {WEB: "still has a temporary replica"}
+def test_a_temporary_replica_is_no_recovery_and_delays_only_the_turn_that_it_would_falsify():
+    temporary = pod("b", "n2", annotations={STANDS_IN_FOR: "a"})
+    returning = ClusterState.of(replace(web("n1"), pods=[pod("a", "n1", is_ready=False), temporary]))
+    assert unrecovered(ClusterState.of(web("n1")), returning) == starting(returning) != {}
+    flapping = ClusterState.of(replace(web("n1"), pods=[pod("a", "n1"), temporary]))
+    assert not starting(flapping)
+    assert covered_for("n1", flapping) == {WEB: "still has a temporary replica"}
+    assert not covered_for("n2", flapping)
