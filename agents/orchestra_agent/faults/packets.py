@@ -44,7 +44,7 @@ def _ssh_configuration() -> str:
 
 
 def _networks(addresses: Iterable[str]) -> Iterator[IpNetwork]:
-    """Raises: NoEffect for a host name without an address."""
+    """Parses addresses, and looks up host names. Raises: NoEffect for a host name without an address."""
     for address in addresses:
         try:
             yield ip_network(address, strict=False)

@@ -102,7 +102,7 @@ def exclude_volume_pauses(held: HeldFault, data_dir: Path, stack: contextlib.Exi
 
 
 def freeze_pods(held: HeldFault, record: RecordFile) -> None:
-    """Raises: NoEffect, OSError."""
+    """Freezes the node's pods, after noting in the record how. Raises: NoEffect, OSError."""
     freezer_file = _node_freezer_file(held.node_tag)
     record.append(HeldFault(freezer_file=freezer_file, signals_pods=not freezer_file))
     if freezer_file:
@@ -123,7 +123,7 @@ def freeze_pods(held: HeldFault, record: RecordFile) -> None:
 
 
 def thaw_pods(held: HeldFault) -> None:
-    """Raises: OSError."""
+    """Resumes the pods that the record says were frozen. Raises: OSError."""
     if held.freezer_file and os.path.exists(held.freezer_file):
         freezer.thaw([held.freezer_file])
         if os.path.exists(held.freezer_file) and freezer.is_frozen(held.freezer_file):

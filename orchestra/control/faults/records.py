@@ -56,7 +56,7 @@ def find(records: pb.Records, fault_id: str) -> pb.Record | None:
 
 
 def get(records: pb.Records, fault_id: str) -> pb.Record:
-    """Raises: NotFound."""
+    """Returns a fault's record. Raises: NotFound."""
     record = find(records, fault_id)
     if record is None:
         message = f'fault "{fault_id[:64]}" not found: `orchestra chaos list` shows the faults'

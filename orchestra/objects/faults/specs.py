@@ -14,7 +14,7 @@ PEERS_MAX: Final = 64
 
 
 def validate(spec: FaultSpec) -> None:
-    """Raises: BadRequest."""
+    """Checks that a fault's fields suit its kind. Raises: BadRequest."""
     if spec.kind == FaultSpec.KIND_UNSPECIFIED or spec.kind not in FaultSpec.Kind.values():
         raise BadRequest("the fault has no known kind")
     if not (spec.node or spec.master or spec.leader):
@@ -34,7 +34,7 @@ def validate(spec: FaultSpec) -> None:
 
 
 def validate_request(request: InjectRequest) -> None:
-    """Raises: BadRequest."""
+    """Checks a request and its fault. Raises: BadRequest."""
     spec = request.spec
     validate(spec)
     if request.duration_ms <= 0:

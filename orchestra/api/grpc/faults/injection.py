@@ -57,7 +57,7 @@ class Injection:
         self._errors: dict[str, ApiError] = {}
 
     async def run(self, request: InjectRequest) -> Fault:
-        """Raises: ApiError."""
+        """Checks, stores and carries out a request. Raises: ApiError."""
         is_for_leader = request.spec.leader
         fault_id = request.id or secrets.token_hex(4)
         validate_request(request)
