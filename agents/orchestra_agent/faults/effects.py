@@ -109,7 +109,7 @@ class FaultEffects:
         return ""
 
     def undo(self) -> None:
-        """Raises: OSError, after it has tried every part."""
+        """Undoes what has been applied. Raises: OSError, after it has tried every part."""
         self._undo.close()
 
 
@@ -123,7 +123,7 @@ def undo_abandoned(held: HeldFault) -> None:
 
 
 def end_faults(data_dir: Path) -> None:
-    """Ends the faults of a daemon that is gone for good. Raises: OSError."""
+    """Ends the faults of a daemon that will not start again. Raises: OSError."""
     for path in record_paths(data_dir):
         with contextlib.suppress(FileNotFoundError):
             with contextlib.closing(RecordFile(path, os.open(path, os.O_RDONLY))) as record:

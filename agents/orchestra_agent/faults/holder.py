@@ -67,11 +67,11 @@ class Holder:
 
     async def _wait(self, event: asyncio.Event, deadline: float, why_stop: Callable[[], str]) -> str:
         """Waits for the event or the deadline and returns "", unless `why_stop` has a reason first."""
-        while not event.is_set() and (seconds := deadline - time.monotonic()) > 0:
+        while not event.is_set() and time.monotonic() < deadline:
             if why := why_stop():
                 return why
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(event.wait(), min(seconds, _POLL_SECONDS))
+                await asyncio.wait_for(event.wait(), min(deadline - time.monotonic(), _POLL_SECONDS))
         return ""
 
     async def _hold_and_finish(self, effects: FaultEffects) -> None:

@@ -32,7 +32,7 @@ class RecordFile:
 
     @classmethod
     def create(cls, data_dir: Path, held: HeldFault) -> "RecordFile":
-        """Raises: OSError."""
+        """Writes and locks a new record. Raises: OSError."""
         folder = data_dir / FAULTS_FOLDER
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = folder / held.order.id

@@ -142,7 +142,10 @@ class Injection:
         sending = asyncio.create_task(send())
         try:
             async with asyncio.timeout(_OUTCOME_SECONDS):
-                while not is_decided(known := await store.wait(is_decided, 1.0)):
+                while True:
+                    known = await store.wait(is_decided, 1.0)
+                    if is_decided(known):
+                        break
                     if sending.done():
                         sending.result()
         except TimeoutError:
