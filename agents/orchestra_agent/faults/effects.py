@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb.faults_v1_holders_pb2 import HeldFault, Order
-
 from orchestra_agent.faults import processes
 from orchestra_agent.faults.packets import PacketRules, remove_leftover_rules
 from orchestra_agent.faults.processes import EFFECT_SECONDS, NoEffect, holds_within

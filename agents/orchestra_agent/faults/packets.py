@@ -9,10 +9,9 @@ from ipaddress import ip_network
 from pathlib import Path
 from typing import Final
 
-from orchestra.pb.faults_v1_holders_pb2 import HeldFault, Order, PacketScope
-
 from orchestra.base.addresses import host_and_port, is_loopback
 from orchestra.linux.ip import IpNetwork
+from orchestra.pb.faults_v1_holders_pb2 import HeldFault, Order, PacketScope
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra_agent.faults.processes import NoEffect
 from orchestra_agent.network.faults.injection import PacketFault, remove_rules

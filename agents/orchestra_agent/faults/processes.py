@@ -9,9 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from orchestra.pb.faults_v1_holders_pb2 import HeldFault
-
 from orchestra.base.errors import OrchestraError
+from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 from orchestra_agent.faults import waiter
 from orchestra_agent.faults.records import RecordFile
 from orchestra_agent.runtime.spawner.linux import process_tags

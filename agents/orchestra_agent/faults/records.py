@@ -8,8 +8,8 @@ import os
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
-from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 
+from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 
 _BYTES_MAX = 16 << 20
