@@ -122,12 +122,13 @@ def undo_abandoned(held: HeldFault) -> None:
 
 
 def end_faults(data_dir: Path) -> None:
-    """Ends the faults of a daemon that will not start again. Raises: OSError."""
+    """Undoes the faults of a daemon that has stopped. Its next run tells the masters. Raises: OSError."""
     for path in record_paths(data_dir):
-        with contextlib.suppress(FileNotFoundError):
-            with contextlib.closing(RecordFile(path, os.open(path, os.O_RDONLY))) as record:
-                held = record.read()
-            if held is not None:
-                undo_abandoned(held)
-            # A holder exits when its record is deleted.
-            record.delete()
+        try:
+            record = RecordFile(path, os.open(path, os.O_RDONLY))
+        except FileNotFoundError:
+            continue
+        with contextlib.closing(record):
+            held = record.read()
+        if held is not None and not held.HasField("outcome"):
+            undo_abandoned(held)

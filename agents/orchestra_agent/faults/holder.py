@@ -2,7 +2,7 @@
 
     python -m orchestra_agent.faults.holder RECORD RECORD_FD [WORDS_FD LIFELINE_FD]
 
-Without the two pipes to the daemon, it only undoes what a dead holder has left.
+Without the two pipes to the daemon, it only undoes and reports what an earlier holder has left.
 """
 
 import asyncio
@@ -43,6 +43,8 @@ class Holder:
         self._record = record
         self._reporter = Reporter(held)
         self._is_terminated = False
+        # False once an attempt to undo the fault has failed.
+        self._is_undone = True
 
     async def run(self, effects: FaultEffects | None) -> None:
         """Holds the fault, or without `effects` undoes an abandoned one."""
@@ -63,7 +65,7 @@ class Holder:
             poller.register(0, select.POLLHUP)
             if poller.poll(0):
                 return f"{self._held.daemon.name} has exited"
-        return "" if self._record.data_dir.exists() else "the data directory was deleted"
+        return "" if self._record.exists() else "its record was deleted"
 
     async def _wait(self, event: asyncio.Event, deadline: float, why_stop: Callable[[], str]) -> str:
         """Waits for the event or the deadline and returns "", unless `why_stop` has a reason first."""
@@ -82,7 +84,6 @@ class Holder:
             # The record stays, so the daemon tries again and reports the result.
             log.error("cannot undo a fault", error, fault=self._held.order.id)
             return
-        self._record.delete()
         await self._finish(outcome)
 
     async def _hold(self, effects: FaultEffects) -> Outcome:
@@ -106,29 +107,42 @@ class Holder:
         log.info("injected a fault", fault=self._held.order.id, seconds=self._held.order.duration_ms / 1000)
         reporter.report(pb.STAGE_ACTIVE, deadline=effects.deadline)
 
-        def why_over() -> str:
-            return self._why_abandon() or (effects.why_over() if self._record.exists() else "it was removed")
-
-        why = await self._wait(reporter.wants_undo, effects.deadline, why_over)
+        why = await self._wait(
+            reporter.wants_undo, effects.deadline, lambda: self._why_abandon() or effects.why_over()
+        )
         return pb.STAGE_ENDED, f"it has ended early: {why}" if why else ""
 
     async def _undo_abandoned(self) -> Outcome:
+        if self._held.HasField("outcome"):
+            return self._held.outcome.stage, self._held.outcome.message
         try:
             await in_thread(undo_abandoned, self._held)
         except OSError as error:
             log.error("cannot undo a fault", error, fault=self._held.order.id)
+            # The record stays as it is, so the daemon tries again.
+            self._is_undone = False
             return pb.STAGE_FAILED, f"it cannot be undone completely: {error}"
-        self._record.delete()
         has_rebooted = self._held.daemon.boot_id != boot_id()
         return pb.STAGE_ENDED, "the machine has rebooted" if has_rebooted else "its process was killed"
 
     async def _finish(self, outcome: Outcome) -> None:
+        """Reports the end. If no master stores that, the record stays for the daemon to try again."""
         stage, message = outcome
-        log.info("a fault is over", fault=self._held.order.id, why=message or "as planned")
+        order = self._held.order
         is_stored = self._reporter.report(stage, message)
+        # By then the masters count the fault as ended anyway.
+        is_stale = self._record.age_seconds() > order.duration_ms / 1000 + _LAST_REPORT_SECONDS
+        if self._is_undone and not self._held.HasField("outcome"):
+            log.info("a fault is over", fault=order.id, why=message or "as planned")
+            try:
+                self._record.append(pb.HeldFault(outcome=pb.HolderReport(stage=stage, message=message)))
+            except OSError as error:
+                log.warning("cannot note the end of a fault", fault=order.id, why=error)
         # A service that stops waits for this process, so there is time for only a few attempts then.
         await self._wait(is_stored, time.monotonic() + 1, lambda: "")
         await self._wait(is_stored, time.monotonic() + _LAST_REPORT_SECONDS, self._why_abandon)
+        if self._is_undone and (is_stored.is_set() or is_stale):
+            self._record.delete()
 
 
 def _can_mark_sockets() -> bool:

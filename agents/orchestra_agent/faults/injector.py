@@ -129,6 +129,14 @@ class FaultInjector(Actor):
         if code:
             raise OSError(f"its process has exited with code {code}: see the log")
 
+    def _finish(self, record: RecordFile, masters: Sequence[str]) -> None:
+        held = record.read()
+        # The masters may have other addresses by now. A full disk must not prevent the undo.
+        if held is not None and (added := set(filter(None, masters)) - set(held.masters)):
+            with contextlib.suppress(OSError):
+                record.append(pb.HeldFault(masters=sorted(added)))
+        self._start_holder(record)
+
     async def _obey(self, held: pb.HeldFault, words: int, lifeline: int) -> None:
         """Freezes or kills this process when the holder sends the time at which that has to end."""
         loop = asyncio.get_running_loop()
@@ -166,8 +174,8 @@ class FaultInjector(Actor):
             for path in paths:
                 record = RecordFile.take_over(path)
                 if record is not None:
-                    log.warning("undoing a fault whose process is gone", fault=path.name)
+                    log.info("finishing a fault whose process is gone", fault=path.name)
                     attempts[path] += 1
                     with contextlib.closing(record):
-                        await in_thread(self._start_holder, record)
+                        await in_thread(self._finish, record, self._contact().masters)
             await (asyncio.sleep(_CHECK_SECONDS) if paths else self._has_records.wait())

@@ -5,6 +5,7 @@ The files are not synced to the disk, because a reboot ends every fault.
 
 import fcntl
 import os
+import time
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
@@ -78,6 +79,10 @@ class RecordFile:
         """Adds fields to the record: concatenated protobuf messages are read as one. Raises: OSError."""
         with open(self.fd, "ab", closefd=False) as file:
             file.write(fields.SerializeToString())
+
+    def age_seconds(self) -> float:
+        """Returns the time since the last change."""
+        return time.time() - os.fstat(self.fd).st_mtime
 
     def exists(self) -> bool:
         return os.fstat(self.fd).st_nlink > 0

@@ -3,7 +3,7 @@
 from orchestra.pb.faults_v1_holders_pb2 import Daemon, HeldFault, Order
 from orchestra_agent.faults.effects import end_faults
 from orchestra_agent.faults.packets import ssh_ports
-from orchestra_agent.faults.records import RecordFile, record_paths
+from orchestra_agent.faults.records import RecordFile
 
 
 def test_a_record_is_taken_over_only_from_a_holder_that_is_gone(tmp_path):
@@ -16,14 +16,14 @@ def test_a_record_is_taken_over_only_from_a_holder_that_is_gone(tmp_path):
     taken.close()
 
 
-def test_records_of_an_earlier_boot_and_damaged_ones_are_only_deleted(tmp_path):
+def test_records_of_an_earlier_boot_and_damaged_ones_undo_nothing(tmp_path):
     freezer_file = tmp_path / "cgroup.freeze"
     freezer_file.write_text("1")
     held = HeldFault(order=Order(id="a"), daemon=Daemon(boot_id="earlier"), freezer_file=str(freezer_file))
     RecordFile.create(tmp_path, held).close()
     (tmp_path / "faults" / "b").write_bytes(b"\xff")
     end_faults(tmp_path)
-    assert (record_paths(tmp_path), freezer_file.read_text()) == ([], "1")
+    assert freezer_file.read_text() == "1"
 
 
 def test_the_ports_of_ssh():
