@@ -20,6 +20,7 @@ from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.node.data_dir import (
     DELETED_PODS_FOLDER,
+    FAULTS_FOLDER,
     HOST_FOLDERS_FOLDER,
     MESH_FOLDER,
     NETWORK_FILE,
@@ -40,6 +41,7 @@ _FOLDERS: Final = (
     "pods",
     "log",
     DELETED_PODS_FOLDER,
+    FAULTS_FOLDER,
     "images",
     # The node's copies of its PersistentVolume objects.
     "held",
