@@ -30,6 +30,8 @@ COUNTER: Final = "affected"
 QUEUE_CHAIN: Final = "to_queue"
 # The priority (traffic control class) of a diverted packet. Other programs overwrite the packet mark.
 _DIVERTED: Final = "4f53:1"
+# Many kernels round a timeout down to timer ticks, of up to 10 ms, and never expire an element with 0 ticks.
+_TIMEOUT_MS_MIN: Final = 10
 _LOSS_STEPS: Final = 1_000_000
 _POD_DEVICES: Final = f'"{POD_DEVICE_PREFIX}*"'
 
@@ -73,7 +75,7 @@ def fault_commands(name: str, spec: FaultSpec, scope: Scope, seconds: float | No
     _check(spec, scope, seconds)
     timeout = ""
     if seconds is not None:
-        whole, milliseconds = divmod(math.ceil(seconds * 1000), 1000)
+        whole, milliseconds = divmod(max(math.ceil(seconds * 1000), _TIMEOUT_MS_MIN), 1000)
         timeout = f"timeout {whole}s{milliseconds}ms"
     own_pods = scope.own_pods if scope.everyone else ()
     lines = [
@@ -214,10 +216,7 @@ def _exemptions(hook: str, spec: FaultSpec, scope: Scope) -> Iterator[str]:
         yield "icmpv6 type destination-unreachable accept"
     if hook != "forward":
         yield f"udp dport {VXLAN_PORT} accept"
-        # A packet cannot vanish twice, so a silent partition may also close WireGuard's port.
-        is_silent_partition = spec.kind == FaultSpec.PARTITION and not spec.reject
-        if not (is_silent_partition and scope.everyone and ("udp", MESH_PORT) in scope.own_ports):
-            yield f"udp {'dport' if hook == 'input' else 'sport'} {MESH_PORT} accept"
+        yield f"udp {'dport' if hook == 'input' else 'sport'} {MESH_PORT} accept"
     for version in (4, 6):
         ip = family_keyword(version)
         yield f"{ip} saddr @own{version} {ip} daddr @own{version} accept"
@@ -236,7 +235,7 @@ def _matches(hook: str, spec: FaultSpec, scope: Scope) -> Iterator[str]:
 def _one_way(hook: str, scope: Scope, *, is_outbound: bool) -> Iterator[str]:
     """Yields the conditions for the packets from this side to the other, or for those in return."""
     near, far = ("s", "d") if is_outbound else ("d", "s")
-    # In this hook, the packet's far end is a socket of this namespace, and in that one its near end.
+    # The hooks in which the packet's far end, or its near end, is a socket of this namespace.
     far_socket_hook, near_socket_hook = ("input", "output") if is_outbound else ("output", "input")
     far_device = "oifname" if is_outbound else "iifname"
     leaves_machine = ""
