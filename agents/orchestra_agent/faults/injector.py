@@ -131,8 +131,9 @@ class FaultInjector(Actor):
 
     def _finish(self, record: RecordFile, masters: Sequence[str]) -> None:
         held = record.read()
-        # The masters may have other addresses by now. A full disk must not prevent the undo.
-        if held is not None and (added := set(filter(None, masters)) - set(held.masters)):
+        if held is not None:
+            # The masters may have other addresses by now. A full disk must not prevent the undo.
+            added = set(filter(None, masters)) - set(held.masters)
             with contextlib.suppress(OSError):
                 record.append(pb.HeldFault(masters=sorted(added)))
         self._start_holder(record)

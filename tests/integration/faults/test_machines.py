@@ -18,7 +18,7 @@ import pytest
 
 from orchestra.base.errors import ApiError, PreconditionFailed
 from orchestra.client import Client, Credentials
-from scripts.chaos_scenarios.network import CENTRE
+from scripts.harness.network import CENTRE
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.faults.scene import (
     fault_tables,
