@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb.faults_v1_holders_pb2 import HeldFault, Order
-
 from orchestra_agent.faults import processes
 from orchestra_agent.faults.packets import PacketRules, remove_leftover_rules
 from orchestra_agent.faults.processes import EFFECT_SECONDS, NoEffect, holds_within
@@ -109,7 +108,7 @@ class FaultEffects:
         return ""
 
     def undo(self) -> None:
-        """Raises: OSError, after it has tried every part."""
+        """Undoes what has been applied. Raises: OSError, after it has tried every part."""
         self._undo.close()
 
 
@@ -123,12 +122,13 @@ def undo_abandoned(held: HeldFault) -> None:
 
 
 def end_faults(data_dir: Path) -> None:
-    """Ends the faults of a daemon that is gone for good. Raises: OSError."""
+    """Undoes the faults of a daemon that has stopped. Its next run tells the masters. Raises: OSError."""
     for path in record_paths(data_dir):
-        with contextlib.suppress(FileNotFoundError):
-            with contextlib.closing(RecordFile(path, os.open(path, os.O_RDONLY))) as record:
-                held = record.read()
-            if held is not None:
-                undo_abandoned(held)
-            # A holder exits when its record is deleted.
-            record.delete()
+        try:
+            record = RecordFile(path, os.open(path, os.O_RDONLY))
+        except FileNotFoundError:
+            continue
+        with contextlib.closing(record):
+            held = record.read()
+        if held is not None and not held.HasField("outcome"):
+            undo_abandoned(held)

@@ -9,9 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from orchestra.pb.faults_v1_holders_pb2 import HeldFault
-
 from orchestra.base.errors import OrchestraError
+from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 from orchestra_agent.faults import waiter
 from orchestra_agent.faults.records import RecordFile
 from orchestra_agent.runtime.spawner.linux import process_tags
@@ -102,7 +101,7 @@ def exclude_volume_pauses(held: HeldFault, data_dir: Path, stack: contextlib.Exi
 
 
 def freeze_pods(held: HeldFault, record: RecordFile) -> None:
-    """Raises: NoEffect, OSError."""
+    """Freezes the node's pods, after noting in the record how. Raises: NoEffect, OSError."""
     freezer_file = _node_freezer_file(held.node_tag)
     record.append(HeldFault(freezer_file=freezer_file, signals_pods=not freezer_file))
     if freezer_file:
@@ -123,7 +122,7 @@ def freeze_pods(held: HeldFault, record: RecordFile) -> None:
 
 
 def thaw_pods(held: HeldFault) -> None:
-    """Raises: OSError."""
+    """Resumes the pods that the record says were frozen. Raises: OSError."""
     if held.freezer_file and os.path.exists(held.freezer_file):
         freezer.thaw([held.freezer_file])
         if os.path.exists(held.freezer_file) and freezer.is_frozen(held.freezer_file):

@@ -5,11 +5,12 @@ The files are not synced to the disk, because a reboot ends every fault.
 
 import fcntl
 import os
+import time
 from pathlib import Path
 
 from google.protobuf.message import DecodeError
-from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 
+from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 
 _BYTES_MAX = 16 << 20
@@ -32,7 +33,7 @@ class RecordFile:
 
     @classmethod
     def create(cls, data_dir: Path, held: HeldFault) -> "RecordFile":
-        """Raises: OSError."""
+        """Writes and locks a new record. Raises: OSError."""
         folder = data_dir / FAULTS_FOLDER
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = folder / held.order.id
@@ -78,6 +79,10 @@ class RecordFile:
         """Adds fields to the record: concatenated protobuf messages are read as one. Raises: OSError."""
         with open(self.fd, "ab", closefd=False) as file:
             file.write(fields.SerializeToString())
+
+    def age_seconds(self) -> float:
+        """Returns the time since the last change."""
+        return time.time() - os.fstat(self.fd).st_mtime
 
     def exists(self) -> bool:
         return os.fstat(self.fd).st_nlink > 0

@@ -75,12 +75,13 @@ def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:
         from orchestra_agent.faults.injector import Contact, FaultInjector
 
         def contact() -> Contact:
-            own = settings.api_address(parts.port) or host_port("127.0.0.1", parts.port)
+            port = parts.port or host_and_port(settings.listen)[1]
+            own = settings.api_address(port) or host_port("127.0.0.1", port)
             ports = [host_and_port(each)[1] for each in (settings.peer_listen, settings.etcd_listen) if each]
             return Contact(
                 masters=[own, *parts.backend.addresses()],
                 tls=parts.backend.gate.keys.dial_tls(own),
-                ports=list(filter(None, (parts.port, *ports))),
+                ports=list(filter(None, (port, *ports))),
                 addresses=() if is_local else parts.network.own_addresses(),
             )
 

@@ -34,7 +34,7 @@ from tests.integration.faults.scene import (
 from tests.integration.netns_cluster import ORCHESTRA, run_in_process
 from tests.integration.network import as_nobody
 from tests.needs import needs, needs_root
-from tests.waiting import until, until_blocking
+from tests.waiting import until
 
 pytestmark = [needs_root, needs("ip", "nft", "newuidmap", "slirp4netns")]
 
@@ -76,7 +76,6 @@ def running(folder: Path, *, masters: int, through: tuple[str, ...] = ()) -> Ite
                     print(log, log.read_text()[-3000:], sep="\n")
         assert "killed" not in said
         assert fault_tables() == []
-    assert list(folder.glob("data/*/faults/*")) == []
 
 
 @pytest.fixture(scope="class")
@@ -232,7 +231,8 @@ class TestAsRoot:
 @pytest.mark.parametrize("flags", [["--equipped"], pytest.param([], marks=pytest.mark.exhaustive)])
 async def test_as_an_ordinary_user(tmp_path: Path, flags: list[str]) -> None:
     os.chown(tmp_path, as_nobody.NOBODY, as_nobody.NOBODY)
-    with running(tmp_path, masters=1, through=(sys.executable, as_nobody.__file__, *flags)) as up:
+    through = (sys.executable, as_nobody.__file__, *flags)
+    with running(tmp_path, masters=1, through=through) as up:
         async with patient_client(up.server) as client:
             await check_process_faults(up, client)
             with pytest.raises(
@@ -246,6 +246,13 @@ async def test_as_an_ordinary_user(tmp_path: Path, flags: list[str]) -> None:
         async with patient_client(up.server) as client:
             assert (await until_ended(client, fault)).message == ""
             # These are active when the cluster stops.
-            await client.faults.inject(request("FREEZE", node="n1"))
-            await client.faults.inject(request("KILL", node="n2"))
-    until_blocking(lambda: processes(up.mark("n1")) == [])
+            faults = [
+                await client.faults.inject(request("FREEZE", node="n1")),
+                await client.faults.inject(request("KILL", node="n2")),
+            ]
+    await until(lambda: processes(up.mark("n1")) == [])
+    with running(tmp_path, masters=1, through=through) as up:
+        async with patient_client(up.server) as client:
+            for fault in faults:
+                assert (await until_ended(client, fault)).message.startswith("it has ended early")
+        await until(lambda: list(tmp_path.glob("data/*/faults/*")) == [])

@@ -57,7 +57,7 @@ class Injection:
         self._errors: dict[str, ApiError] = {}
 
     async def run(self, request: InjectRequest) -> Fault:
-        """Raises: ApiError."""
+        """Checks, stores and carries out a request. Raises: ApiError."""
         is_for_leader = request.spec.leader
         fault_id = request.id or secrets.token_hex(4)
         validate_request(request)
@@ -142,7 +142,10 @@ class Injection:
         sending = asyncio.create_task(send())
         try:
             async with asyncio.timeout(_OUTCOME_SECONDS):
-                while not is_decided(known := await store.wait(is_decided, 1.0)):
+                while True:
+                    known = await store.wait(is_decided, 1.0)
+                    if is_decided(known):
+                        break
                     if sending.done():
                         sending.result()
         except TimeoutError:
