@@ -44,7 +44,8 @@ async def load_image(cluster: RunningCluster, source: str | os.PathLike[str], na
             names = await cluster.cleaner.load_images(archive, name)
         else:
             raise ValueError(f'give the image of {source} a name, such as "web:1"')
-    if not name and (hidden := cluster.pushed_images.intersection(names)):
+    hidden = cluster.pushed_images.intersection(names)
+    if hidden and not name:
         raise ClusterError(f"an earlier image hides {min(hidden)}: pass its name, as the manifests spell it")
     nodes = [f"--node={each}" for each in cluster.daemons.agents if not cluster.faults.of(each)]
     if nodes:

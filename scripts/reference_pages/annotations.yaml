@@ -35,6 +35,7 @@ introduction: |
 unlisted:
   orchestra.dev/compose-: a prefix that the labels of a Compose file may not have
   orchestra.dev/dns-zone: the type of the Secrets that describe DNS zones
+  orchestra.dev/fault: an annotation of audit events, which describes the injected fault
   orchestra.dev/notification: the type of the Secrets that describe destinations of notifications
   orchestra.dev/holder: a claim inside ServiceAccount tokens
   orchestra.dev/snapshot-protection: the finalizer of a VolumeSnapshot

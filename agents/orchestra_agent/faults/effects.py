@@ -67,15 +67,15 @@ class FaultEffects:
                 raise NoEffect("some processes of its pods do not die: they may be waiting for a disk")
 
     def _is_daemon_down(self) -> bool:
-        is_freeze = self._held.order.action == Order.FREEZE
-        return (processes.is_frozen if is_freeze else processes.is_waiter)(self._held.pid)
+        is_kill = self._held.order.action == Order.KILL
+        return (processes.is_waiter if is_kill else processes.is_frozen)(self._held.pid)
 
     def _revive_daemon(self) -> None:
         # This wakes a frozen daemon, and the waiter.
         os.close(self._lifeline)
 
         def is_back() -> bool:
-            if self._is_daemon_down() and self._held.order.action == Order.FREEZE:
+            if self._is_daemon_down() and self._held.order.action != Order.KILL:
                 # It has stopped only after the lifeline was closed.
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(self._held.pid, signal.SIGCONT)

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 from collections import Counter
@@ -161,6 +162,11 @@ class FaultInjector(Actor):
                 # A spawner that outlived the agent would tell the masters that the pods still run.
                 for pid in process_tags.spawners(held.node_tag):
                     process_tags.kill(pid, held.node_tag)
+                # A power cut closes no connection, so the agent dies only when the power returns. A request
+                # to stop that arrives meanwhile must not be lost then.
+                for number in (signal.SIGTERM, signal.SIGINT):
+                    signal.signal(number, signal.SIG_DFL)
+                own_process.freeze(lifeline, float(deadline))
             own_process.die(order.id, lifeline, float(deadline))
         except (OSError, OrchestraError) as error:
             # The holder sees that this process still runs, and fails the fault.

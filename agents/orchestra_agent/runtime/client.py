@@ -165,6 +165,10 @@ class SpawnerClient:
         ) -> replies.Reply: ...
         @overload
         async def call(
+            self, op: Literal["expect_absence"], **fields: Unpack[requests.AbsenceRequest]
+        ) -> replies.Reply: ...
+        @overload
+        async def call(
             self, op: Literal["bequeath"], **fields: Unpack[requests.DeathNoticeRequest]
         ) -> replies.DeathNoticeReply: ...
         @overload

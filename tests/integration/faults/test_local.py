@@ -105,6 +105,7 @@ async def check_process_faults(up: Up, client: Client) -> None:
         assert len(os.listdir(f"/proc/{agent}/fd")) <= 5
     async with injected(client, "POWER_OFF", node="n1"):
         assert processes(up.mark("n1")) == []
+        assert is_frozen(agent), "a closed connection would tell the masters at once"
     assert await until_pod_runs(client, "n1", up.mark("n1")) != pod
     assert up.pid("n1") == agent
 
