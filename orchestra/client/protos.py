@@ -13,7 +13,7 @@ def _proto_files() -> list[Path]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser("python -m orchestra.client.protos", description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("folder", type=Path, help="the files go into its subfolder orchestra/pb")
     target = parser.parse_args().folder / "orchestra" / "pb"
     files = _proto_files()

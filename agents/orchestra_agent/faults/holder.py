@@ -1,6 +1,6 @@
 """The holder: the process that applies one fault, and undoes it. SIGTERM ends the fault early.
 
-    python -m orchestra_agent.faults.holder RECORD RECORD_FD [WORDS_FD LIFELINE_FD]
+    python -P -m orchestra_agent.faults.holder RECORD RECORD_FD [WORDS_FD LIFELINE_FD]
 
 Without the two pipes to the daemon, it only undoes and reports what an earlier holder has left.
 """
