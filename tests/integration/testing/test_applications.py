@@ -1,18 +1,24 @@
 """What a test deploys to its cluster, and how the two reach each other."""
 
+import contextlib
 import http.server
 import os
+import re
+import socket
 import subprocess
 import threading
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
+from dnslib import RCODE, DNSRecord
 
 from orchestra.testing import AsyncCluster, Cluster, ClusterError
 from orchestra_agent.network.kernel import netns
 from tests import images
 from tests.needs import needs, needs_pod_network
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = [needs_pod_network, needs("busybox")]
 
@@ -166,20 +172,38 @@ async def test_the_next_cluster_has_the_image_without_its_registry(image):
         assert probe.traffic.failed == 0
 
 
-@pytest.mark.parametrize("internet", [True, False])
-def test_nodes_reach_other_machines_only_with_internet(internet):
-    def fetch():
-        with netns.entered(None), http.server.HTTPServer(("", 0), Greeter) as server:
-            subprocess.run(["ip", "address", "add", "192.0.2.1/32", "dev", "lo"], check=True)
-            threading.Thread(target=server.serve_forever).start()
+def reach_outside(internet):
+    """Returns what a machine gets from a web server and from the host's resolver, both in a new network."""
+    nameservers = re.findall(r"^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text(), re.MULTILINE)
+    resolver = (*nameservers, "127.0.0.1")[0]
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(netns.entered(None))
+        for address in ("192.0.2.1", resolver):
+            subprocess.run(["ip", "address", "replace", address, "dev", "lo"], check=True)
+        dns = stack.enter_context(socket.socket(socket.getaddrinfo(resolver, 53)[0][0], socket.SOCK_DGRAM))
+        dns.bind((resolver, 53))
+        dns.settimeout(DEADLINE_SECONDS)
+        server = stack.enter_context(http.server.HTTPServer(("", 0), Greeter))
+        threading.Thread(target=server.serve_forever).start()
+        stack.callback(server.shutdown)
+        cluster = stack.enter_context(Cluster(nodes=0, internet=internet))
+        client = stack.enter_context(cluster.machine("m1").open_socket(socket.SOCK_DGRAM))
+        client.settimeout(DEADLINE_SECONDS)
+        client.sendto(DNSRecord.question("example.test").pack(), (cluster.host_address, 53))
+        if internet:
+            query, gateway = dns.recvfrom(512)
+            dns.sendto(DNSRecord.parse(query).reply().pack(), gateway)
+        code = RCODE[DNSRecord.parse(client.recv(512)).header.rcode]
+        with cluster.machine("m1").network():
             try:
-                with Cluster(nodes=0, internet=internet) as cluster, cluster.machine("m1").network():
-                    try:
-                        return text_at(f"http://192.0.2.1:{server.server_address[1]}")
-                    except OSError:
-                        return "unreachable"
-            finally:
-                server.shutdown()
+                return text_at(f"http://192.0.2.1:{server.server_address[1]}"), code
+            except OSError:
+                return "unreachable", code
 
+
+@pytest.mark.parametrize(
+    ("internet", "expected"), [(True, ("hello", "NOERROR")), (False, ("unreachable", "SERVFAIL"))]
+)
+def test_machines_reach_the_outside_only_with_internet(internet, expected):
     with ThreadPoolExecutor(1) as thread:
-        assert thread.submit(fetch).result() == ("hello" if internet else "unreachable")
+        assert thread.submit(reach_outside, internet).result() == expected
