@@ -405,6 +405,18 @@ async def test_a_spawner_without_an_agent_ends_after_linger_s(tmp_path: Path) ->
     assert await LocalRuntime.connect(tmp_path) is None
 
 
+async def test_an_expected_absence_ends_when_an_agent_returns(tmp_path: Path) -> None:
+    first = await LocalRuntime.open(tmp_path, "host", linger_s=0)
+    await first.recover()
+    await first.expect_absence(3600)
+    await first.close(stop=False)
+    second = await LocalRuntime.open(tmp_path, "host", linger_s=0)
+    await second.recover()
+    assert not second.spawner_pid, "the first spawner has not waited"
+    await second.close(stop=False)
+    await until(lambda: not _lives(first.spawner_pid))
+
+
 async def test_an_empty_spawner_without_an_agent_ends_soon(tmp_path: Path) -> None:
     first = await LocalRuntime.open(tmp_path, "host")
     await first.recover()

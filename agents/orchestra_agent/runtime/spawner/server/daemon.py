@@ -394,6 +394,7 @@ class Spawner(state.Serializable):
 
     def _do_list(self, request: requests.ListOptions) -> replies.ListReply:
         """Returns everything that an agent needs in order to take over from an earlier one."""
+        self._agent_away_until = 0.0
         node_rootfs = self._forker.node_rootfs
         cgroups = self._forker.cgroups
         processes = self._supervisor.processes.values()
