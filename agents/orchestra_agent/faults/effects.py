@@ -121,14 +121,19 @@ def undo_abandoned(held: HeldFault) -> None:
             remove_leftover_rules(held.order)
 
 
+def end_fault(path: Path) -> None:
+    """Undoes the fault of a record, even if its holder still has the lock. Raises: OSError."""
+    try:
+        record = RecordFile(path, os.open(path, os.O_RDONLY))
+    except FileNotFoundError:
+        return
+    with contextlib.closing(record):
+        held = record.read()
+    if held is not None and not held.HasField("outcome"):
+        undo_abandoned(held)
+
+
 def end_faults(data_dir: Path) -> None:
     """Undoes the faults of a daemon that has stopped. Its next run tells the masters. Raises: OSError."""
     for path in record_paths(data_dir):
-        try:
-            record = RecordFile(path, os.open(path, os.O_RDONLY))
-        except FileNotFoundError:
-            continue
-        with contextlib.closing(record):
-            held = record.read()
-        if held is not None and not held.HasField("outcome"):
-            undo_abandoned(held)
+        end_fault(path)

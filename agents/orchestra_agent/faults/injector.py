@@ -5,6 +5,7 @@ import contextlib
 import os
 import subprocess
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -17,7 +18,7 @@ from orchestra.base.errors import OrchestraError, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra_agent.faults import own_process
-from orchestra_agent.faults.records import RecordFile, boot_id, record_paths
+from orchestra_agent.faults.records import RecordFile, boot_id, record_path, record_paths
 from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 
@@ -148,12 +149,18 @@ class FaultInjector(Actor):
         finally:
             loop.remove_reader(words)
         deadline = os.read(words, 64)
-        if not deadline:
+        # The holder gives up on a daemon that is too slow to obey.
+        if not deadline or own_process.is_closed(lifeline):
             return
         order = held.order
         try:
             if order.action == pb.Order.FREEZE:
                 own_process.freeze(lifeline, float(deadline))
+                if time.monotonic() >= float(deadline) and not own_process.is_closed(lifeline):
+                    from orchestra_agent.faults.effects import end_fault
+
+                    log.warning("the process of a fault hangs: undoing the fault", fault=order.id)
+                    await in_thread(end_fault, record_path(self._data_dir, order.id))
                 return
             if self._runtime is not None and order.action == pb.Order.KILL:
                 await self._runtime.expect_absence(order.duration_ms / 1000)
@@ -164,7 +171,7 @@ class FaultInjector(Actor):
             own_process.die(order.id, lifeline, float(deadline))
         except (OSError, OrchestraError) as error:
             # The holder sees that this process still runs, and fails the fault.
-            log.error("cannot inject a fault", error, fault=order.id)
+            log.error("cannot carry out a fault", error, fault=order.id)
 
     async def run(self) -> None:
         """Undoes the faults whose holders are gone, including those of an earlier run."""

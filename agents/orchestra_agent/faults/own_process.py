@@ -8,6 +8,7 @@ import contextlib
 import ctypes
 import fcntl
 import os
+import select
 import signal
 import struct
 import sys
@@ -22,6 +23,7 @@ from orchestra_agent.node import user_ids
 # fcntl(2): the signal that O_ASYNC sends. The module fcntl lacks it in some builds.
 _F_SETSIG: Final = 10
 _SIGEVENT_BYTES: Final = 64
+_COPIER_MODULE: Final = b"orchestra_agent.volumes.copier"
 
 
 def first_environment() -> dict[str, str]:
@@ -32,13 +34,21 @@ def first_environment() -> dict[str, str]:
     return {name: value for name, _, value in entries if name}
 
 
+def is_closed(lifeline: int) -> bool:
+    poller = select.poll()
+    poller.register(lifeline, select.POLLHUP)
+    return bool(poller.poll(0))
+
+
 def freeze(lifeline: int, deadline: float) -> None:
     """Stops this process until the lifeline closes, the deadline passes or SIGCONT comes. Raises: OSError."""
     fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(lifeline, _F_SETSIG, signal.SIGCONT)
     fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
     with _continued_after(deadline - time.monotonic()):
-        os.kill(os.getpid(), signal.SIGSTOP)
+        # A lifeline that closed before O_ASYNC was set sends no signal.
+        if not is_closed(lifeline):
+            os.kill(os.getpid(), signal.SIGSTOP)
 
 
 @contextlib.contextmanager
@@ -63,11 +73,21 @@ def _continued_after(seconds: float) -> Iterator[None]:
         library.timer_delete(timer)
 
 
+def kill_copiers() -> None:
+    """Kills this agent's volume copiers. They rely on PR_SET_PDEATHSIG, which execve(2) does not trigger."""
+    for folder in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+            parent = int((folder / "stat").read_bytes().rpartition(b")")[2].split()[1])
+            if parent == os.getpid() and _COPIER_MODULE in (folder / "cmdline").read_bytes().split(b"\0"):
+                os.kill(int(folder.name), signal.SIGKILL)
+
+
 def die(fault: str, lifeline: int, deadline: float) -> NoReturn:
     """Replaces this process with the waiter. Raises: OSError."""
     environment = first_environment()
     if user_ids.agent_namespace.user:
         environment[user_ids.HOST_UID_VARIABLE] = str(user_ids.agent_namespace.user)
+    kill_copiers()
     os.set_inheritable(lifeline, True)
     # A master's loop monitor uses this timer, which would outlive its signal handler.
     signal.setitimer(signal.ITIMER_PROF, 0)

@@ -20,6 +20,10 @@ def boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
+def record_path(data_dir: Path, fault_id: str) -> Path:
+    return data_dir / FAULTS_FOLDER / fault_id
+
+
 def record_paths(data_dir: Path) -> list[Path]:
     return sorted((data_dir / FAULTS_FOLDER).glob("*"))
 
@@ -34,9 +38,8 @@ class RecordFile:
     @classmethod
     def create(cls, data_dir: Path, held: HeldFault) -> "RecordFile":
         """Writes and locks a new record. Raises: OSError."""
-        folder = data_dir / FAULTS_FOLDER
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        path = folder / held.order.id
+        path = record_path(data_dir, held.order.id)
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         record = cls(path, os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_EXCL, 0o600))
         try:
             fcntl.flock(record.fd, fcntl.LOCK_EX)

@@ -120,14 +120,15 @@ class TestAsRoot:
             assert (await until_ended(client, fault)).message == "its process was killed"
             assert (is_frozen(up.pid("n1")), is_frozen(pod)) == (False, False)
 
-    async def test_a_frozen_agent_wakes_although_its_holder_hangs(self, up: Up, client: Client) -> None:
+    async def test_a_frozen_node_wakes_although_its_holder_hangs(self, up: Up, client: Client) -> None:
+        pod = await until_pod_runs(client, "n2", up.mark("n2"))
         fault = await client.faults.inject(request("FREEZE", 3, node="n2"))
         holders = processes(str(up.data_dir("n2") / "faults" / fault.id))
         with contextlib.ExitStack() as resume:
             for holder in holders:
                 os.kill(holder, signal.SIGSTOP)
                 resume.callback(os.kill, holder, signal.SIGCONT)
-            await until(lambda: state_of(up.pid("n2")) != "T")
+            await until(lambda: not is_frozen(up.pid("n2")) and not is_frozen(pod))
         await until_ended(client, fault)
 
     async def test_a_partition_cuts_the_session_and_shows_in_status(self, up: Up, client: Client) -> None:
