@@ -43,6 +43,17 @@ def is_cut_off(party: str, effects: Sequence[Effect]) -> bool:
     )
 
 
+def _severity_between(one: str, other: str, effects: Sequence[Effect]) -> float:
+    """An `other` of "" is a client."""
+
+    def is_between(effect: Effect, near: str, far: str) -> bool:
+        return near in effect.side and far not in effect.side and (not effect.peers or far in effect.peers)
+
+    return sum(
+        each.severity for each in effects if is_between(each, one, other) or is_between(each, other, one)
+    )
+
+
 class Outlook:
     """The cluster under some faults."""
 
@@ -65,18 +76,7 @@ class Outlook:
         ]
 
     def _severity(self, one: str, other: str) -> float:
-        """An `other` of "" is a client."""
-
-        def is_between(effect: Effect, near: str, far: str) -> bool:
-            return (
-                near in effect.side and far not in effect.side and (not effect.peers or far in effect.peers)
-            )
-
-        return sum(
-            each.severity
-            for each in self._effects
-            if is_between(each, one, other) or is_between(each, other, one)
-        )
+        return _severity_between(one, other, self._effects)
 
     @property
     def has_quorum(self) -> bool:
@@ -89,6 +89,13 @@ class Outlook:
         if party in self._stopped:
             return True
         return all(self._severity(party, each) >= _NODE_SEVERITY for each in self._leaders or [""])
+
+    def keeps_away(self, effect: Effect, node: str) -> bool:
+        """Whether one of the faults is by itself a reason why a lost node is lost."""
+        party = node_party(node)
+        return party in effect.stopped or any(
+            _severity_between(party, each, [effect]) >= _NODE_SEVERITY for each in self._leaders or [""]
+        )
 
 
 @dataclass(frozen=True)
@@ -115,7 +122,7 @@ def check(request: InjectRequest, effect: Effect, active: Sequence[Effect], clus
             warnings.append("no master can take an undo, so it lasts until its deadline")
         if not request.allow_quorum_loss:
             refusals.append(f"{fault} {danger}. To go ahead, pass --allow-quorum-loss")
-    if dangers := list(_data_dangers(request.duration_ms / 1000, cluster, before, after)):
+    if dangers := list(_data_dangers(request.duration_ms / 1000, effect, cluster, before, after)):
         danger = f"may lose writes: {dangers[0]}"
         if len(dangers) > 1:
             danger += f" ({len(dangers)} claims are at risk)"
@@ -139,7 +146,9 @@ def _quorum_danger(before: Outlook) -> str:
     return f"leaves the {len(before.voters)} masters without a majority{already}: {consequence}"
 
 
-def _data_dangers(seconds: float, cluster: Cluster, before: Outlook, after: Outlook) -> Iterator[str]:
+def _data_dangers(
+    seconds: float, effect: Effect, cluster: Cluster, before: Outlook, after: Outlook
+) -> Iterator[str]:
     def is_newly_lost(node: str) -> bool:
         return after.is_lost(node) and not before.is_lost(node)
 
@@ -156,12 +165,18 @@ def _data_dangers(seconds: float, cluster: Cluster, before: Outlook, after: Outl
             REPLICATED_PARAMETERS[FAILOVER_SECONDS]
         )
         safe_seconds = failover - RETURN_SECONDS
-        if seconds > safe_seconds and volume.spec.claimRef.name and is_newly_lost(node):
-            shorter = f". A fault of up to {safe_seconds} s is safe" if safe_seconds > 0 else ""
-            yield (
-                f"{claim_text(volume)} fails over {failover} s after the loss of node {node}, to a replica "
-                f"that lacks what was written since its last copy{shorter}"
-            )
+        if not volume.spec.claimRef.name:
+            continue
+        if seconds > safe_seconds and is_newly_lost(node):
+            advice = f". A fault of up to {safe_seconds} s is safe" if safe_seconds > 0 else ""
+        elif before.is_lost(node) and after.keeps_away(effect, node):
+            advice = ". Another fault has taken that node away already, and this one would prolong that"
+        else:
+            continue
+        yield (
+            f"{claim_text(volume)} fails over {failover} s after the loss of node {node}, to a replica "
+            f"that lacks what was written since its last copy{advice}"
+        )
     mirrored = mirrored_volumes(cluster.volumes)
     remaining = [node for name, node in cluster.nodes.items() if mirrored and not after.is_lost(name)]
     for volume in mirrored:

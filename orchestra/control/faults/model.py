@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from orchestra.base.addresses import host_and_port, is_loopback
 from orchestra.pb import core, storage
 from orchestra.pb.faults_v1_holders_pb2 import Daemon
+from orchestra.pb.mesh_v1_pb2 import Member
 
 
 def node_party(name: str) -> str:
@@ -70,6 +71,7 @@ class Cluster:
     has_external_store: bool = False
     volumes: Sequence[storage.PersistentVolume] = ()
     classes: Sequence[storage.StorageClass] = ()
+    mesh_members: Sequence[Member] = ()
 
     def machine_of(self, party: str) -> list[str]:
         """Returns a party, and then the others on its machine."""
@@ -84,6 +86,10 @@ class Cluster:
 
     def masters_among(self, parties: Sequence[str]) -> list[Master]:
         return [each for each in self.masters.values() if master_party(each.name) in parties]
+
+    def members_among(self, parties: Sequence[str]) -> list[Member]:
+        wanted = set(parties)
+        return [each for each in self.mesh_members if node_party(each.name) in wanted]
 
     def nodes_among(self, parties: Sequence[str]) -> list[core.Node]:
         wanted = set(parties)

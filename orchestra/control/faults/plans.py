@@ -142,13 +142,24 @@ def _all_but(cluster: Cluster, parties: Sequence[str]) -> list[str]:
     return [each for each in everybody if each not in parties]
 
 
+def _ambiguous_addresses(cluster: Cluster, machine: Sequence[str]) -> set[str]:
+    """Returns the addresses of members at other sites that may belong to a stranger at this machine's."""
+    sites = {each.site for each in cluster.members_among(machine)}
+    members = cluster.mesh_members
+    overlapping = {each.local_address for each in members if each.uses_mesh_address}
+    return overlapping - {each.local_address for each in members if not sites or each.site in sites}
+
+
 def _machine_scope(
     cluster: Cluster, machine: Sequence[str], peers: Sequence[str], executor: Daemon, *, spares_masters: bool
 ) -> PacketScope:
     others = peers or _all_but(cluster, machine)
     # Machines behind one NAT share their public address, and all that run Docker that of its bridge.
     own_hosts = set(_hosts(cluster, machine))
-    hosts = [each for each in _hosts(cluster, others) if each not in own_hosts]
+    excluded = own_hosts | _ambiguous_addresses(cluster, machine)
+    hosts = [each for each in _hosts(cluster, others) if each not in excluded]
+    # A machine's own packets to another site have its mesh address as their source.
+    hosts += [each.address for each in cluster.members_among(others) if each.address not in hosts]
     own_ports = [port for master in cluster.masters_among(machine) for port in master.ports]
     masters_ports = {port for master in cluster.masters.values() for port in master.ports}
     return PacketScope(

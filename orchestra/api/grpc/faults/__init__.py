@@ -78,7 +78,7 @@ class FaultsService:
 
         daemons = Daemons(hub, self._forwarding, self.execute_here)
         via = str(dict(context.invocation_metadata()).get(FORWARDED_BY, ""))
-        return await Injection(store, self._info, self._members, daemons, hub.informers, via).run(request)
+        return await Injection(store, self._info, self._members, daemons, hub, via).run(request)
 
     async def Get(self, request: pb.GetRequest, context: Context) -> pb.Fault:
         return await (await self._holders()).get(request.id)

@@ -16,6 +16,7 @@ from orchestra.base.errors import (
     NotSupported,
     PreconditionFailed,
 )
+from orchestra.control.agents.hub import AgentHub
 from orchestra.control.faults import guards, plans, records
 from orchestra.control.faults.model import Cluster, Master, master_party
 from orchestra.control.faults.stored import FaultStore
@@ -25,7 +26,6 @@ from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.api_v1_pb2 import ClusterMember
 from orchestra.pb.faults_v1_pb2 import Fault, FaultSpec, InjectRequest
 from orchestra.security.access.calls import CALLER
-from orchestra.store.informer import Informers
 
 # A master that is silent for this long counts as down. Its first answer includes an import.
 _DESCRIBE_SECONDS: Final = 5.0
@@ -44,14 +44,15 @@ class Injection:
         info: MasterInfo,
         members: Members | None,
         daemons: Daemons,
-        informers: Informers,
+        hub: AgentHub,
         via: str,
     ) -> None:
         self._store = store
         self._info = info
         self._members = members
         self._daemons = daemons
-        self._informers = informers
+        self._hub = hub
+        self._informers = hub.informers
         self._path = {master_party(info.name), master_party(via)}
         # Why a master has not described itself, by its name.
         self._errors: dict[str, ApiError] = {}
@@ -199,12 +200,14 @@ class Injection:
             effects = [each.effect for each in records.active_records(known, self._store.now_ms())]
             listed = members.list_members().members
             masters = await asyncio.gather(*(self._member(each, effects) for each in listed))
+        mesh = self._hub.sites.mesh
         return Cluster(
             {each.name: each for each in masters},
             {each.metadata.name: each for each in self._informers.of(NODE).list()},
             has_external_store=members is None,
             volumes=self._informers.of(PERSISTENT_VOLUME).list(),
             classes=self._informers.of(STORAGE_CLASS).list(),
+            mesh_members=[] if mesh is None else [each.member for each in mesh.stored.members],
         )
 
     async def _member(self, member: ClusterMember, effects: Sequence[pb.Effect]) -> Master:

@@ -12,6 +12,7 @@ from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.pb import core, storage
 from orchestra.pb.faults_v1_holders_pb2 import Daemon
 from orchestra.pb.faults_v1_pb2 import FaultSpec, InjectRequest
+from orchestra.pb.mesh_v1_pb2 import Member
 
 ROOT = Daemon(is_root=True, boot_id="boot")
 
@@ -105,6 +106,26 @@ def test_a_machine_cannot_be_cut_from_itself():
         effect_of(cluster_of(), fault("PARTITION", node="n1", peers=["m1"]))
 
 
+@pytest.mark.parametrize(
+    ("site", "overlaps", "peers"),
+    [
+        ("far", False, ["10.0.0.13", "10.95.0.6"]),
+        ("far", True, ["10.95.0.6"]),
+        ("home", True, ["10.0.0.13", "10.95.0.6"]),
+    ],
+)
+def test_the_addresses_of_a_peer_in_the_mesh(site, overlaps, peers):
+    members = [
+        Member(name="n2", site="home", address="10.95.0.4", local_address="10.0.0.12"),
+        Member(
+            name="n3", site=site, address="10.95.0.6", local_address="10.0.0.13", uses_mesh_address=overlaps
+        ),
+    ]
+    spec = fault("PARTITION", node="n2", peers=["n3"])
+    (scope,) = plan_fault(spec, cluster_of(mesh_members=members), {"node/n2": ROOT}).order.scopes
+    assert scope.peers == peers
+
+
 def volume_on(node_name, **annotations):
     volume = storage.PersistentVolume()
     volume.metadata.name = "pv"
@@ -142,6 +163,20 @@ def test_replicated_claims(state, spec, seconds, is_refused):
     message = refusal(cluster, spec, seconds=seconds)
     assert ("claim shop/data fails over 120 s after" in message) == is_refused
     assert refusal(cluster, spec, seconds=seconds, allow_data_loss=True) == ""
+
+
+@pytest.mark.parametrize(
+    ("masters", "spec", "is_refused"),
+    [
+        (1, fault("PARTITION", master="m1", peers=["n2"]), True),
+        (1, fault("DELAY", master="m1", delay_ms=5), False),
+        (1, fault("KILL", node="n3"), False),
+        (3, fault("PARTITION", master="m2"), False),
+    ],
+)
+def test_a_second_fault_must_not_prolong_the_loss_of_a_node(masters, spec, is_refused):
+    cluster = with_volume(volume_on("n2"), masters)
+    assert ("would prolong" in refusal(cluster, spec, [fault("KILL", node="n2")])) == is_refused
 
 
 def test_cutting_off_the_only_master_endangers_the_other_nodes():
