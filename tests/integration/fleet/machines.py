@@ -22,6 +22,7 @@ from typing import NamedTuple, Protocol, Self
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from orchestra_agent.runtime.spawner.linux.syscalls import pidfd_open, pidfd_send_signal
+from orchestra_agent.volumes import freezer
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
 
@@ -163,6 +164,9 @@ class Machine:
         with suppress(ProcessLookupError):
             pidfd_send_signal(init, SIGKILL)
         os.close(init)
+        # With cgroup v1, a frozen process dies only once it is thawed.
+        for group in self._groups.values():
+            freezer.thaw(f"{it}/freezer.state" for it, _, files in os.walk(group) if "freezer.state" in files)
 
     def run(self, script: str) -> str:
         with self._power:
