@@ -112,7 +112,10 @@ def _single_node_findings(
         # Further replicas would need the same data, or cannot be had by scaling.
         return
     if application.desired == 1:
-        yield _Finding(ONE_REPLICA, "It has only one replica.", _scaling(application, inventory, is_compose))
+        problem = "It has only one replica."
+        if any(can_fail_over(volume) for pod in pods for volume in inventory.volumes_of(pod)):
+            problem += " That is down until its claim has failed over."
+        yield _Finding(ONE_REPLICA, problem, _scaling(application, inventory, is_compose))
     elif len(pods) > 1:
         if len(inventory.nodes) == 1:
             remedy = "Add a node."

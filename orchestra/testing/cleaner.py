@@ -111,6 +111,7 @@ def _marked_processes(folder: Path) -> list[int]:
 async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
     """Kills a cluster's processes, and removes its cgroups and folder. Raises: OrchestraError, OSError."""
     from orchestra.hosts.local.temporary import remove_temporary
+    from orchestra.testing.machines.frozen_pods import thaw_cgroups
     from orchestra_agent.daemon.cleanup import stop_leftovers
     from orchestra_agent.runtime.launcher import SpawnerFiles
     from orchestra_agent.runtime.spawner.linux import process_tags
@@ -129,6 +130,7 @@ async def remove_cluster(folder: Path, *, keeps_folder: bool) -> None:
         tag = SpawnerFiles(node).node_tag()
         for pid in process_tags.spawners(tag):
             process_tags.kill(pid, tag)
+        thaw_cgroups(node)
     await asyncio.gather(*map(stop_leftovers, nodes))
     if not keeps_folder:
         remove_temporary(folder, keeps_volumes=False)

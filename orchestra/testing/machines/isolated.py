@@ -14,6 +14,7 @@ from typing import BinaryIO, Final
 from orchestra.aio.waiting import in_thread
 from orchestra.hosts.local.process import ChildProcess, LocalProcess, descendants
 from orchestra.testing.errors import ClusterError
+from orchestra.testing.machines.frozen_pods import thaw_cgroups
 from orchestra.testing.machines.machine import Machine
 from orchestra.testing.machines.switch import GATEWAY, Switch
 from orchestra_agent.network.kernel import netns
@@ -166,6 +167,7 @@ class IsolatedMachine(Machine):
         self.daemon.stopping = True
         if self._init is not None:
             self._init.kill()
+            await in_thread(thaw_cgroups, self.data_dir)
             await self._init.wait()
             self._init = None
         await self.kill_daemon()

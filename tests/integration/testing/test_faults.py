@@ -152,6 +152,13 @@ def test_a_power_cut_is_silent_and_its_undo_is_a_new_boot(cluster):
     assert cluster.client.get(NODE, "", "n1").status.nodeInfo.bootID not in ("", boot)
 
 
+def test_a_power_cut_kills_pods_that_orchestra_chaos_has_frozen(cluster):
+    pids = cluster.machine("n2").pids()
+    cluster.run("chaos freeze n2 --for=10m --detach --yes")
+    with cluster.power_off("n2"):
+        assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
+
+
 def test_two_freezes_end_with_the_second_undo(cluster):
     machine = cluster.machine("n2")
     address = pod_on(cluster, "n2").status.podIP
