@@ -113,6 +113,23 @@ def test_nothing_is_left_after_sigkill(tmp_path, user):
         assert place.settled_leftovers() == []
 
 
+@needs_pod_network
+def test_the_next_run_removes_a_cluster_whose_cleaner_was_killed_too(tmp_path):
+    (tmp_path / "test_app.py").write_text(HANGING)
+    next_run = "from orchestra.testing import Cluster\nwith Cluster(nodes=0): pass"
+    with enclosure(tmp_path) as place:
+        with place.start(sys.executable, "-m", "pytest", cwd=tmp_path) as process:
+            try:
+                until_blocking(lambda: (tmp_path / "hanging").exists() or process.poll() is not None)
+                (cleaner,) = (each.what for each in place.leftovers() if "testing.cleaner" in each.what)
+                os.kill(int(cleaner.partition(":")[0]), signal.SIGKILL)
+            finally:
+                os.killpg(process.pid, signal.SIGKILL)
+        assert {each.kind for each in place.settled_leftovers()} == {"cgroup", "file"}
+        assert place.start(sys.executable, "-c", next_run, cwd=tmp_path).wait() == 0
+        assert place.settled_leftovers() == []
+
+
 def test_the_readme_shows_the_client_example_that_runs():
     example = (ROOT / "examples/clients/list_pods.py").read_text()
     assert example[example.index("from orchestra") :] in (ROOT / "README.md").read_text()
