@@ -1,6 +1,7 @@
 """ingress-nginx's annotations for sessions, canaries, CORS, error pages and mirrors, in a real HAProxy."""
 
 import asyncio
+import contextlib
 
 from orchestra.pb import core
 from tests.integration.haproxy.ingresses import serve
@@ -91,8 +92,13 @@ async def test_the_cookie_has_the_attributes_that_the_annotations_ask_for(rig):
 
 
 async def test_a_session_whose_pod_refuses_connections_moves_only_if_asked_to(rig):
+    async def answer(reader, writer):
+        with contextlib.closing(writer):
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 204 X\r\nconnection: close\r\n\r\n")
+
     failing = ("127.0.0.1", rig.closed_port())
-    server = await asyncio.start_server(lambda _, writer: writer.write(b"HTTP/1.1 204 X\r\n\r\n"), *failing)
+    server = await asyncio.start_server(answer, *failing)
     rig.set_endpoints("web", failing)
     sticky = {"affinity": "cookie", "affinity_mode": "persistent"}
     moving = ingress("m", "m.org/ web", session_cookie_change_on_failure="true", **sticky)
