@@ -57,7 +57,7 @@ class Application:
     kind: str
     name: str
     desired: int
-    # Those that have neither finished nor are being deleted.
+    # Without finished and terminating pods.
     pods: tuple[core.Pod, ...]
     # None if the application is none of the inventory's workloads.
     template: core.PodSpec | None = None

@@ -241,7 +241,7 @@ class _NodeTurn:
                 return
 
     async def _watch_recovery(self, started: float) -> dict[str, str]:
-        """Waits until all is as before. Returns what is not, when the time is over."""
+        """Waits for the recovery. Returns the problems that remain at the timeout."""
         deadline = now() + self._settings.recovery_max
         while True:
             state = await self._poll()

@@ -158,7 +158,7 @@ class BaseCluster:
     def network(self) -> AbstractContextManager[None]:
         """Moves this thread into the cluster's network during a `with` block.
 
-        There it reaches each `Machine.address` directly, and no longer the addresses on localhost.
+        There it reaches each `Machine.address` directly, but not the ports of `url` on localhost.
         """
         switch = self._running.switch
         return switch.network() if switch else contextlib.nullcontext()

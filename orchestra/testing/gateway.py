@@ -28,12 +28,13 @@ _CONNECT_SECONDS: Final = 30.0
 
 def _resolvers() -> list[str]:
     """Returns the host's name servers."""
+    from orchestra_agent.pod_model.spec.etc_files import parse_resolv_conf
+
     try:
-        lines = Path("/etc/resolv.conf").read_text(errors="replace").splitlines()
+        text = Path("/etc/resolv.conf").read_text(errors="replace")
     except FileNotFoundError:
-        lines = []
-    servers = [words[1] for words in map(str.split, lines) if len(words) > 1 and words[0] == "nameserver"]
-    return servers or ["127.0.0.1"]
+        text = ""
+    return parse_resolv_conf(text).servers or ["127.0.0.1"]
 
 
 def _family_of(host: str) -> socket.AddressFamily:

@@ -69,10 +69,13 @@ async def find_service(client: Client, namespace: str, name: str) -> core.Servic
     try:
         return await client.get(SERVICE, namespace, name)
     except NotFound:
-        names = ", ".join(each.metadata.name for each in (await client.list(SERVICE, namespace)).items)
-        raise ClusterError(
-            f"the namespace {namespace} has no Service {name}, only: {names or 'none'}"
-        ) from None
+        known = [each.metadata for each in (await client.list(SERVICE)).items]
+    problem = f"the namespace {namespace} has no Service {name}"
+    for other in known:
+        if other.name == name:
+            raise ClusterError(f'{problem}, but {other.namespace} has: pass namespace="{other.namespace}"')
+    names = ", ".join(each.name for each in known if each.namespace == namespace)
+    raise ClusterError(f"{problem}, only: {names}" if names else problem)
 
 
 async def ways_to(

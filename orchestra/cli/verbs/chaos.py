@@ -177,7 +177,7 @@ COMMANDS = (
             *_FAULT_COMMANDS,
             Command(
                 "chaos list",
-                "List the active faults, and those that have ended recently.",
+                "List active and recently ended faults.",
                 flags=(NO_HEADERS, _OUTPUT),
                 run=chaos_faults.list_faults,
             ),

@@ -58,7 +58,7 @@ def _cluster_name(session: Session) -> str:
 
 
 def with_all_masters(given: str, advertised: Sequence[str]) -> str:
-    """Adds the masters' own addresses to those that the user has given.
+    """Adds the masters' advertised addresses to the user's server addresses.
 
     Through a tunnel, a master's loopback address may belong to another cluster on the user's machine.
     """

@@ -71,7 +71,7 @@ class FaultCalls:
         return await self._unary(lambda at: _faults(at).Undo, request, write=False, timeout=_CHANGE_SECONDS)
 
     async def list(self) -> Sequence[pb.Fault]:
-        """Returns the active faults, and those that have ended recently."""
+        """Returns the active and recently ended faults."""
         return (await self._unary(lambda at: _faults(at).List, pb.ListRequest(), write=False)).faults
 
     async def start_probe(self, node: str, targets: Sequence[pb.ProbeTarget], seconds: float) -> pb.Probe:

@@ -1,4 +1,4 @@
-"""A test cluster's machine without namespaces of its own, and the interface of those that have them."""
+"""A test cluster's machine that shares the host's namespaces. It is the base class of `IsolatedMachine`."""
 
 import asyncio
 import contextlib

@@ -239,6 +239,8 @@ def test_mistakes_get_clear_errors(cluster):
         cluster.loss("n1", percent=0)
     with pytest.raises(ClusterError, match="has no Service wbe, only: kubernetes, web"):
         cluster.url("wbe")
+    with pytest.raises(ClusterError, match='but kube-system has: pass namespace="kube-system"'):
+        cluster.url("kube-dns")
     with pytest.raises(ClusterError, match="no TCP port 81, only 80"):
         cluster.url("web", 81)
     with pytest.raises(ClusterError, match=r"`orchestra get pod none` exited with 1: .*not found"):

@@ -227,7 +227,7 @@ class Injection:
         return Master(name, member.api_address, other_addresses, not member.learner, is_up, daemon)
 
     async def _masters_on_etcd(self) -> list[Master]:
-        """Only the masters themselves know their names there, so those that do not answer are left out."""
+        """Asks each master for its name, which an external store lacks. A silent master is left out."""
         addresses = [None, *await self._info.live_addresses()]
         answers = await asyncio.gather(
             *(or_error(self._daemons.tell_master(each, _DESCRIBE, _DESCRIBE_SECONDS)) for each in addresses)
