@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping
 
 from orchestra.base.clock import Clock
+from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.network.sites import public_host
 from orchestra.objects.pods.isolation import NAMESPACES, USER_NAMESPACES_LABEL
 from orchestra.objects.pods.network import HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
@@ -100,6 +101,7 @@ class NodeStatus:
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
         message.labels[NETWORK_LABEL] = self._network.label
+        message.labels[PUBLIC_ADDRESS_LABEL] = self._network.exposure.public_address
         if self._network.pods.host_namespace is not None:
             message.labels[HOST_NETWORK_LABEL] = HOST_NAMESPACE
         if not self._runtime.unsupported.user_namespaces:

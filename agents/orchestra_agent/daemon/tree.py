@@ -96,6 +96,7 @@ def _network(parts: AgentParts) -> Branch:
     if not is_rootless:
         start("load-balancers", network.servers.run_announcer)
     start("fallback", parts.fallback)
+    start("exposure", network.exposure)
     start("health", network.health_ports.run)
     start("mesh", network.mesh.node)
     start("component-metrics", parts.component_metrics)

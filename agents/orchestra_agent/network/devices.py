@@ -256,7 +256,8 @@ def remove(names: KernelNames) -> None:
             is_own = (route.protocol, route.metric) == (ORCHESTRA_PROTOCOL, names.route_metric)
             if is_own and route.table == MAIN_TABLE:
                 kernel.delete_route(route)
-        if versions := [version for version in (4, 6) if nftables.has_table(version, names.table)]:
+        versions = [version for version in (4, 6) if nftables.has_table(version, names.table)]
+        if versions or nftables.has_table(0, names.table):
             nftables.commit(table_removal_commands(names, versions))
         nftables.delete_policy_tables(names)
         try:

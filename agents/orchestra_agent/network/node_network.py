@@ -32,6 +32,7 @@ from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
+from orchestra_agent.network.node_exposure import NodeExposure
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing.firewall import FirewallMonitor
 from orchestra_agent.network.routing.node_routes import NodeRoutes
@@ -95,6 +96,7 @@ class NodeNetwork:
         self.catalog = proxy.catalog
         self.published_tcp_ports = proxy.published_tcp_ports
         self.topology = Topology()
+        self.exposure = NodeExposure(settings, address, self.topology, self.catalog.exposure)
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
@@ -308,6 +310,7 @@ class NodeNetwork:
 
     async def configure(self) -> None:
         """Brings the node's network in line with the current topology and the node's address."""
+        self.exposure.update()
         await self.mesh.configure()
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)

@@ -320,6 +320,7 @@ class PodWorker(MessageActor[Message]):
     def _update(self, pod: core.Pod) -> None:
         """Applies a new version of the manifest, which may delete the pod, resize it, or add containers."""
         old, self._pod = self._pod, pod
+        self.network.update(pod)
         self.resizer.pod = self._sandbox.pod = self._status.pod = pod
         self._runner.pod = self._volumes.pod = self.resizer.allocated()
         if self.resizer.has_work:

@@ -1,7 +1,7 @@
 """Reads and checks `x-orchestra`, the one extension key of Compose files.
 
-On a service it gives host names and a node, on a volume a size and a storage class, and on a bind mount it
-says whether the files are copied. A mistake is an error.
+On a service it gives host names, a node and its exposure, on a volume a size and a storage class, and on a
+bind mount it says whether the files are copied. A mistake is an error.
 """
 
 from collections.abc import Mapping, Sequence
@@ -13,11 +13,12 @@ from orchestra.compose.project import KeyPath
 from orchestra.compose.units import parse_size
 from orchestra.objects import names
 from orchestra.objects.codec.suggestions import nearest
+from orchestra.objects.exposure.verdicts import PRIVATE, PUBLIC
 from orchestra.objects.network import https
 from orchestra.objects.network.host_arguments import host_and_path, parse_path_prefix
 
 EXTENSION: Final = "x-orchestra"
-_SERVICE_KEYS: Final = ("host", "port", "path", "certificate", "node")
+_SERVICE_KEYS: Final = ("host", "port", "path", "certificate", "node", "exposure")
 
 
 class ServiceExtension(NamedTuple):
@@ -30,6 +31,8 @@ class ServiceExtension(NamedTuple):
     # The issuer of the certificates.
     certificate: str = https.AUTO
     node: str = ""
+    # PUBLIC or PRIVATE, for its host names and ports. "" leaves each at its default.
+    exposure: str = ""
 
 
 class VolumeExtension(NamedTuple):
@@ -56,7 +59,12 @@ def service_extension(context: Context, service: str) -> ServiceExtension:
     if certificate not in (https.AUTO, https.ACME, https.CLUSTER):
         context.error((*path, "certificate"), f"must be {https.ACME} or {https.CLUSTER}")
         certificate = https.AUTO
-    return ServiceExtension(routes, int(port), certificate, _object_name(context, settings, "node", path))
+    exposure = str(settings.get("exposure", ""))
+    if exposure not in ("", PUBLIC, PRIVATE):
+        context.error((*path, "exposure"), f"must be {PUBLIC} or {PRIVATE}")
+        exposure = PRIVATE
+    node = _object_name(context, settings, "node", path)
+    return ServiceExtension(routes, int(port), certificate, node, exposure)
 
 
 def volume_extension(context: Context, volume: Mapping[str, object], parent: KeyPath) -> VolumeExtension:

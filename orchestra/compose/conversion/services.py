@@ -15,6 +15,7 @@ from orchestra.compose.conversion.labels import digest
 from orchestra.compose.model import Port
 from orchestra.compose.project import KeyPath
 from orchestra.objects import intstr, kinds, names
+from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
 from orchestra.objects.network import dns_aliases, exposing, https, published_ports
 from orchestra.pb import core, networking
 
@@ -221,6 +222,10 @@ def _add_published_service(context: Context, group: Group, ports: Sequence[Publi
     )
     if host_ip:
         service.metadata.annotations[published_ports.HOST_IP] = host_ip
+    # The members of a pod share its ports, so one that is private keeps them all private.
+    choices = {member.extension.exposure for member in group.members} - {""}
+    if choices:
+        service.metadata.annotations[EXPOSURE] = PRIVATE if PRIVATE in choices else PUBLIC
     spec = service.spec
     spec.type = "LoadBalancer"
     spec.loadBalancerClass = published_ports.HOST_PORTS_CLASS
@@ -283,6 +288,8 @@ def _add_ingress(context: Context, group: Group, member: Member, routes: dict[tu
     context.add(service, path)
     ingress = networking.Ingress(metadata=context.metadata(member.container.name, group.label))
     ingress.metadata.annotations[https.CERTIFICATE] = member.extension.certificate
+    if member.extension.exposure:
+        ingress.metadata.annotations[EXPOSURE] = member.extension.exposure
     for host, prefix in member.extension.routes:
         if routes.setdefault((host, prefix), member.name) != member.name:
             context.error(path, f"{host}{prefix} already leads to {routes[host, prefix]}: give one a `path`")

@@ -21,6 +21,7 @@ from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.endpoint_weights import ENDPOINT_WEIGHT
+from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
 from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
@@ -31,8 +32,6 @@ from orchestra.store.informer import BY_CONTROLLER
 # This annotation of a front Service lists the settings that the last `apply()` made, separated by spaces:
 # "label:KEY", "annotation:KEY" and "address". They can then be removed without touching a user's settings.
 _APPLIED_SETTINGS_ANNOTATION = "orchestra.dev/given"
-_MANAGED_BY = "app.kubernetes.io/managed-by"
-_MANAGER = "orchestra-edge"
 
 # The backends of each UDP port of a Gateway.
 UdpPorts = Mapping[int, Sequence[routes.Backend]]
@@ -40,7 +39,7 @@ UdpPorts = Mapping[int, Sequence[routes.Backend]]
 
 def is_front_service(obj: ApiObject) -> bool:
     """Whether a Service or an EndpointSlice was created by `FrontServices`."""
-    return bool(obj.metadata.labels.get(_MANAGED_BY) == _MANAGER)
+    return bool(obj.metadata.labels.get(MANAGED_BY) == MANAGER)
 
 
 def _port_name(front: routes.Front) -> str:
@@ -210,7 +209,7 @@ def _udp_port_name(port: int) -> str:
 
 def _set_metadata(service: core.Service, metadata: meta.ObjectMeta, address: str) -> None:
     _reset_applied_settings(service, metadata, address)
-    service.metadata.labels.update({**metadata.labels, _MANAGED_BY: _MANAGER})
+    service.metadata.labels.update({**metadata.labels, MANAGED_BY: MANAGER})
     service.metadata.annotations.update(metadata.annotations)
     del service.metadata.ownerReferences[:]
     service.metadata.ownerReferences.extend(metadata.ownerReferences)
@@ -312,8 +311,8 @@ def _empty_slice(
     owner_meta = service.metadata
     labels = {
         SERVICE_NAME_LABEL: owner_meta.name,
-        _MANAGED_BY: _MANAGER,
-        "endpointslice.kubernetes.io/managed-by": _MANAGER,
+        MANAGED_BY: MANAGER,
+        "endpointslice.kubernetes.io/managed-by": MANAGER,
     }
     owner = meta.OwnerReference(
         apiVersion="v1", kind="Service", name=owner_meta.name, uid=owner_meta.uid, controller=True

@@ -28,6 +28,8 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.objects.exposure.nodes import place_of
+from orchestra.objects.exposure.policy import first_policy, policy_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import (
@@ -106,6 +108,8 @@ class MasterNetwork:
                 f"--encryption applies only to a new cluster, and this one has {encryption}: "
                 f"change it with `orchestra mesh encrypt {requested.encryption}`"
             )
+        if policy_of(service_cidr.metadata.annotations) is None:
+            service_cidr = await self._add_exposure_policy()
         if requested.pool:
             try:
                 service_cidr = await self._objects.mutate(
@@ -118,6 +122,18 @@ class MasterNetwork:
                 raise OrchestraError(f"--load-balancer-pool: {error}") from None
         self._changed(None, service_cidr)
         self._is_initialized = True
+
+    async def _add_exposure_policy(self) -> "networking.ServiceCIDR":
+        """Records the sites at which an upgraded cluster keeps serving everything that it has served."""
+        nodes = (await self._objects.list(NODE)).items
+        annotations = first_policy([place_of(node, is_alone=len(nodes) == 1) for node in nodes])
+
+        def add(live: "networking.ServiceCIDR") -> None:
+            # Another master may have been first.
+            if policy_of(live.metadata.annotations) is None:
+                live.metadata.annotations.update(annotations)
+
+        return await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, add)
 
     async def keep_initializing(self) -> None:
         """Retries `initialize` until it succeeds, then waits until cancelled. Raises: OrchestraError."""
@@ -161,8 +177,11 @@ class MasterNetwork:
         # A cluster of release 0.3.0 has Nodes but no stored ranges, and its agents cannot encrypt.
         is_upgraded = bool((await self._objects.list(NODE, limit=1)).items)
         ranges = replace(ranges, encryption=ranges.encryption or (sites.OFF if is_upgraded else sites.SITES))
+        service_cidr = ranges.service_cidr()
+        if not is_upgraded:
+            service_cidr.metadata.annotations.update(first_policy(nodes=()))
         try:
-            service_cidr = await self._objects.create(ranges.service_cidr())
+            service_cidr = await self._objects.create(service_cidr)
         except AlreadyExists:
             return await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
         for note in notes:

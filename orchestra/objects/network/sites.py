@@ -10,6 +10,8 @@ from typing import Final
 
 # The Node label that names the node's site.
 SITE_LABEL: Final = "orchestra.dev/site"
+# The name of the site of the masters that have private addresses, unless a user has named it.
+DEFAULT_SITE: Final = "default"
 # The Node annotation in which the masters record how the node's machine is connected.
 UPLINK_ANNOTATION: Final = "orchestra.dev/uplink"
 # The values of the cluster's setting for encryption: no traffic, the traffic between sites, or all traffic
@@ -26,7 +28,7 @@ MESH_MEMBERS_MAX: Final = 500
 
 # The `is_private` of `ipaddress` cannot be used: it omits carrier-grade NAT, and includes the ranges for
 # documentation.
-_PRIVATE_RANGES: Final = (
+PRIVATE_RANGES: Final = (
     "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16",
     "fc00::/7", "fe80::/10", "::1/128",
 )  # fmt: skip
@@ -47,7 +49,7 @@ def is_public(host: str) -> bool:
 
 @cache
 def _private_networks() -> list[IPv4Network | IPv6Network]:
-    return [ip_network(each) for each in _PRIVATE_RANGES]
+    return [ip_network(each) for each in PRIVATE_RANGES]
 
 
 def parse_encryption(text: str) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from orchestra.objects.exposure import policy
 from orchestra.objects.network import ranges, sites
 from orchestra.objects.printers.ages import age
 from orchestra.objects.strategies.strategy import Strategy
@@ -30,6 +31,7 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.FORMER_POOL: ranges.parse_pool,
     ranges.ENCRYPTION: lambda text: sites.parse_encryption(text or sites.OFF),
     ranges.MESH_CIDR: lambda text: ranges.parse_mesh_cidr(text) if text else None,
+    **policy.ANNOTATIONS,
 }
 
 
@@ -55,15 +57,16 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
         """Restores omitted annotations of the default ServiceCIDR, and records a replaced pool.
 
-        The pod ranges, the DNS domain and the settings of the mesh keep their old values if the update lacks
-        them. If the update changes POOL, the old value is appended to FORMER_POOL.
+        The pod ranges, the DNS domain, the settings of the mesh and the default scope of exposure keep their
+        old values if the update lacks them. If the update changes POOL, the old value is appended to
+        FORMER_POOL.
         """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")
         before = old.metadata.annotations
         after = new.metadata.annotations
-        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR):
+        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR, policy.DEFAULT_SCOPE):
             if old.metadata.name == ranges.KUBERNETES and key in before and not after.get(key):
                 after[key] = before[key]
         pool = before.get(ranges.POOL, "")

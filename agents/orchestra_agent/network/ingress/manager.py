@@ -123,6 +123,7 @@ class IngressManager(Actor):
         self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
         network.catalog.subscribe(self._service_changed)
+        network.catalog.exposure.on_change.append(self._changed)
 
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies the routes in a batch of updates.
@@ -371,6 +372,8 @@ class IngressManager(Actor):
                 # The proxy connects to pods from these addresses, so that NetworkPolicies can recognize it.
                 sources=tuple(str(family.proxy_address) for family in families),
                 cluster_ranges=self._node_facts.cluster_ranges,
+                exposure=network.catalog.exposure.view,
+                clients=network.catalog.exposure.clients,
             )
             self._desired, self._withheld = withhold_protected_pods(
                 self._desired, route_entries.protected, network.catalog, self._node_facts.domain

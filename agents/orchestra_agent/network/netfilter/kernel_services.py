@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, Protocol
 
 from orchestra.aio.backoff import Backoff
@@ -19,13 +19,17 @@ from orchestra.aio.waiting import in_thread, run_to_completion
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.ip import Ip
+from orchestra.objects.exposure.defaults import keys_of_service
 from orchestra_agent.network.addressing.layout import NetworkLayout
+from orchestra_agent.network.exposure.state import HostPort
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack, nftables
+from orchestra_agent.network.netfilter.exposure_rules import Boundary
 from orchestra_agent.network.netfilter.ruleset import FrontendOwner, Ruleset
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, frontends_of
+from orchestra_agent.network.services.privacy import ServicePrivacy, socket_frontends
 
 log = get_logger("agent.network")
 
@@ -85,6 +89,8 @@ class KernelServices:
         self._extra_frontends: dict[FrontendOwner, FrontendProvider] = {}
         # The frontends of each Service's published ports.
         self._published: dict[FrontendOwner, Collection[NatFrontend]] = {}
+        # The sockets at which the userspace proxy serves them.
+        self._published_sockets: dict[FrontendOwner, Collection[HostPort]] = {}
         # The addresses of all nodes. Only these may send packets into the pod network's VXLAN tunnel.
         self._node_addresses: Collection[Ip] = ()
         # The names of the nodes that this agent has failed to reach over the network.
@@ -116,6 +122,8 @@ class KernelServices:
         # Handles all queued notifications immediately. It does nothing until `run` has subscribed to them.
         self._drain_notifications: Callable[[], None] = lambda: None
         catalog.subscribe(self._mark_dirty)
+        catalog.exposure.on_change.append(self._exposure_changed)
+        catalog.exposure.on_host_ports = self._host_ports_changed
 
     @property
     def is_current(self) -> bool:
@@ -148,6 +156,17 @@ class KernelServices:
             if any(not changed.isdisjoint(endpoint.addresses) for endpoint in endpoints):
                 self._mark_dirty(key)
                 self._wake.set()
+
+    def _exposure_changed(self) -> None:
+        for service in filter(keys_of_service, self._catalog.all_services()):
+            self._mark_dirty((service.metadata.namespace, service.metadata.name))
+        # There is always one, for the agent's own ports. Its sync also writes the boundary.
+        for key in self._catalog.exposure.host_ports:
+            self._host_ports_changed(key)
+
+    def _host_ports_changed(self, key: str) -> None:
+        self._mark_dirty(("", key))
+        self._wake.set()
 
     def _mark_dirty(self, owner: FrontendOwner) -> None:
         if self._rules is not None:
@@ -182,13 +201,17 @@ class KernelServices:
         self._mark_dirty(owner)
         self._wake.set()
 
-    def set_published_ports(self, service: FrontendOwner, frontends: Sequence[NatFrontend]) -> None:
-        """Replaces the frontends at which a Service answers at its own port numbers, at the next `sync`."""
-        if self._published.pop(service, ()) != tuple(frontends):
+    def set_published_ports(
+        self, service: FrontendOwner, frontends: Sequence[NatFrontend], sockets: Sequence[HostPort] = ()
+    ) -> None:
+        """Replaces the places at which a Service answers at its own port numbers, at the next `sync`."""
+        before = self._published.pop(service, ()), self._published_sockets.pop(service, ())
+        if before != (tuple(frontends), tuple(sockets)):
             self._mark_dirty(service)
             self._wake.set()
-        if frontends:
+        if frontends or sockets:
             self._published[service] = tuple(frontends)
+            self._published_sockets[service] = tuple(sockets)
 
     async def sync(self) -> None:
         """Writes all pending changes to the kernel. A failure sets `error`, and `run` retries.
@@ -232,6 +255,7 @@ class KernelServices:
             self._rules = Ruleset(layout, epoch, with_timeouts=with_timeouts)
             self._was_modified_externally = False
             self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
+            self._dirty.update(("", key) for key in self._catalog.exposure.host_ports)
             if not (error := await self._commit(self._rules)):
                 return ""
         log.warning("cannot write the node's nftables rules", why=error)
@@ -252,10 +276,14 @@ class KernelServices:
     async def _commit_batch(self, rules: Ruleset, owners: list[FrontendOwner]) -> str:
         """Commits the changes of these owners in one transaction. Returns the error, or ""."""
         for count, owner in enumerate(owners, 1):
-            rules.set_frontends(owner, self._frontends(owner, rules.layout))
+            targets, private_sockets = self._frontends(owner, rules.layout)
+            rules.set_frontends(owner, targets)
+            rules.exposure.set_private_sockets(owner, socket_frontends(private_sockets))
             if count % _OWNERS_PER_BATCH == 0:
                 await asyncio.sleep(0)
         rules.set_nodes(self._node_addresses)
+        exposure = self._catalog.exposure
+        rules.exposure.set_boundary(Boundary(exposure.clients, exposure.view.routed_networks))
         transaction = rules.take_transaction()
         try:
             if transaction.commands:
@@ -340,26 +368,36 @@ class KernelServices:
         if is_about_own_table or not notification:
             self._wake.set()
 
-    def _frontends(self, owner: FrontendOwner, layout: NetworkLayout) -> Mapping[NatFrontend, NatTarget]:
-        if owner in self._extra_frontends:
-            return self._extra_frontends[owner](layout)
+    def _frontends(
+        self, owner: FrontendOwner, layout: NetworkLayout
+    ) -> tuple[Mapping[NatFrontend, NatTarget], Iterable[HostPort]]:
+        """Returns an owner's frontends, and its further ports that are private."""
+        exposure = self._catalog.exposure
         service = self._catalog.service(owner)
         if service is None:
-            return {}
+            provider = self._extra_frontends.get(owner)
+            private = () if owner[0] else exposure.private_host_ports(owner[1])
+            return provider(layout) if provider else {}, private
         slices = self._catalog.slices(owner)
         # While the catalog is `offline`, readiness may be out of date, so a port without ready endpoints uses
         # the unready ones.
         offline = self._catalog.offline
-        return frontends_of(
+        published = self._published.get(owner, ())
+        targets = frontends_of(
             service,
             slices,
             layout,
-            published=self._published.get(owner, ()),
+            published=published,
             offline=offline,
             unreachable_nodes=self.unreachable_nodes,
             site_nodes=self._catalog.site_nodes,
             host_namespaces=self._host_namespaces,
         )
+        if not keys_of_service(service):
+            return targets, ()
+        privacy = ServicePrivacy(service, slices, exposure.view, layout.node)
+        sockets = self._published_sockets.get(owner, ())
+        return privacy.marked(targets, set(published)), privacy.private_sockets(layout, sockets)
 
     async def run(self) -> None:
         """Syncs in the background: after a failure, after changes by other programs, and for pending changes.

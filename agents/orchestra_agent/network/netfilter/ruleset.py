@@ -29,6 +29,7 @@ from typing import Final
 from orchestra.base.addresses import host_port
 from orchestra.linux.ip import Ip
 from orchestra_agent.network.addressing.layout import DOCKER_DNS, KernelNames, NetworkLayout
+from orchestra_agent.network.netfilter import exposure_rules
 from orchestra_agent.network.netfilter.base_rules import (
     PROTOCOL_NAMES,
     base_table,
@@ -61,13 +62,10 @@ class Transaction:
 
 
 def table_removal_commands(names: KernelNames, versions: Iterable[int]) -> list[str]:
-    """Returns the commands that delete a node's tables of these IP versions, whether or not they exist."""
+    """Returns the commands that delete a node's tables of these IP versions, and its table for exposure."""
     # Deleting a missing table is an error, whereas adding an existing table is not.
-    return [
-        f"{verb} table {family_keyword(version)} {names.table}"
-        for version in versions
-        for verb in ("add", "delete")
-    ]
+    families = (*map(family_keyword, versions), "inet")
+    return [f"{verb} table {family} {names.table}" for family in families for verb in ("add", "delete")]
 
 
 def keep_positions(before: Sequence[Address], wanted: Sequence[Address]) -> tuple[Address, ...]:
@@ -112,6 +110,7 @@ class Ruleset:
         # The elements of the set `nodes`.
         self._nodes: set[Ip] = set()
         self._has_holding_chains = False
+        self.exposure = exposure_rules.ExposureTable(layout, self._append)
         # The changes since the last call of `take_transaction`.
         self._pending = Transaction(
             [*table_removal_commands(layout.names, self.versions), tunnel_guard(layout)]
@@ -119,6 +118,7 @@ class Ruleset:
         self._pending.commands += [
             base_table(layout, family, with_timeouts=with_timeouts) for family in layout.families
         ]
+        self._pending.commands.append(exposure_rules.exposure_table(layout))
         for version in self.versions:
             self._emit("add chain", version, epoch)
 
@@ -139,6 +139,7 @@ class Ruleset:
         for ip in wanted ^ self._nodes:
             self._emit("add element" if ip in wanted else "delete element", version, f"nodes {{ {ip} }}")
         self._nodes = wanted
+        self.exposure.set_nodes(wanted)
 
     def set_frontends(self, owner: FrontendOwner, targets: Mapping[NatFrontend, NatTarget]) -> None:
         """Replaces all frontends that one owner wants with these frontends and their targets."""
@@ -200,6 +201,7 @@ class Ruleset:
             return False
         # The order matters: a chain or set is added before anything refers to it, and deleted afterwards.
         version = frontend.ip.version
+        self.exposure.retarget(frontend, old, new)
         old_sets = _affinity_sets(frontend, old)
         new_sets = _affinity_sets(frontend, new)
         if new is not None:

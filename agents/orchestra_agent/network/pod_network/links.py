@@ -70,6 +70,7 @@ class PodLinks:
         self._proxy_syncs: set[asyncio.Task[object]] = set()
         self._catalog = catalog or ServiceCatalog()
         self.rules = KernelServices(self._catalog)
+        self.exposure = self._catalog.exposure
         self.pool = AddressPool()
         self.policies = PolicyGate()
         self.loopback = LoopbackExemptions(self.rules)
@@ -226,6 +227,7 @@ class PodLinks:
         self.policies.remove_pod(uid)
         self._linked.pop(uid, None)
         self.rules.set_extra_frontends(uid, None)
+        self.exposure.set_host_ports(uid, None)
         self.loopback.set_host_ports(uid, ())
         self._proxy_host_ports(uid, "", ())
         if self.host_namespace is not None:

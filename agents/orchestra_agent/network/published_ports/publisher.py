@@ -22,6 +22,7 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.network.published_ports import host_ip_of, ports_id, publishes_ports
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.network.exposure.state import HostPort
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.kernel.sockets import try_lock_name
 from orchestra_agent.network.published_ports import occupants
@@ -244,7 +245,8 @@ class PortPublisher(Actor):
                 publication.withdraw(failed)
                 self._proxy.set_published_ports(key, publication.sockets)
                 is_complete = False
-            rules.set_published_ports(key, publication.frontends)
+            sockets = [HostPort(each.host, each.protocol, each.port) for each in publication.sockets]
+            rules.set_published_ports(key, publication.frontends, sockets)
         await self._proxy.sync()
         self._own_sockets = {place for each in publications.values() for place in each.sockets}
         # Until a master has sent the Services, a restarted agent leaves the existing rules as they are.

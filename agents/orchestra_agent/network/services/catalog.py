@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterator
 
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
+from orchestra_agent.network.exposure.state import ExposureState
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, is_asleep
 from orchestra_agent.network.services.serialization import decode_services, encode_services
 
@@ -39,6 +40,8 @@ class ServiceCatalog:
         # endpoints are preferred, and a function that corrects the readiness in a Service's slices.
         self.site_nodes = frozenset[str]()
         self.correct_slices: Callable[[ServiceKey, _Slices], _Slices] | None = None
+        # Decides which of the Services' ports, and of the node's other ports and routes, are private.
+        self.exposure = ExposureState()
 
     def subscribe(self, on_change: Callable[[ServiceKey], object]) -> None:
         """Calls `on_change` now for each Service, and later after each change of a Service or its slices."""

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.linux.ip import Ip, IpNetwork
+from orchestra.objects.exposure.defaults import selects_proxy
 from orchestra.objects.network.dns_service import is_served_by_nodes
-from orchestra.objects.pods.static_pods import PROXY
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import DNS_PORT, DOCKER_DNS, NetworkLayout
@@ -80,6 +80,8 @@ class NatTarget(NamedTuple):
     scales_to_zero: bool = False
     # Whether new connections wait until a pod has started. Implies `scales_to_zero` and no `endpoints`.
     holds_connections: bool = False
+    # Whether the packets of strangers are dropped. `privacy.py` sets it.
+    is_private: bool = False
 
 
 @lru_cache(maxsize=1024)
@@ -160,6 +162,14 @@ def frontends_of(
         is_asleep = scales_to_zero and not endpoints and not has_ready_endpoints(family_slices)
         return NatTarget(rank, endpoints, affinity_seconds(service), sources, scales_to_zero, is_asleep)
 
+    def add_outside_twin(frontend: NatFrontend, rank: Rank, port: core.ServicePort) -> None:
+        is_local = spec.externalTrafficPolicy == "Local"
+        if is_local or selects_proxy(service):
+            local_target = target(rank, frontend.ip, port, local_only=True)
+            # The node's own proxy sees the client's address, by which it recognizes a stranger.
+            if is_local or local_target.endpoints:
+                frontends[frontend._replace(from_outside=True)] = local_target
+
     for rank, ip in _service_addresses(service, slices, layout):
         for port in spec.ports:
             number = port.nodePort if rank is Rank.NODE else port.port
@@ -175,8 +185,8 @@ def frontends_of(
                 continue
             is_local = is_internal and spec.internalTrafficPolicy == "Local"
             frontends[frontend] = target(rank, ip, port, local_only=is_local)
-            if not is_internal and spec.externalTrafficPolicy == "Local":
-                frontends[frontend._replace(from_outside=True)] = target(rank, ip, port, local_only=True)
+            if not is_internal:
+                add_outside_twin(frontend, rank, port)
     by_number = (
         {(PROTOCOL_NUMBERS[port.protocol], port.port): port for port in spec.ports} if published else {}
     )
@@ -186,9 +196,7 @@ def frontends_of(
         if published_port is None or layout.family(frontend.ip.version) is None:
             continue
         frontends[frontend] = target(Rank.NODE, frontend.ip, published_port, local_only=False)
-        if spec.externalTrafficPolicy == "Local":
-            local_target = target(Rank.NODE, frontend.ip, published_port, local_only=True)
-            frontends[frontend._replace(from_outside=True)] = local_target
+        add_outside_twin(frontend, Rank.NODE, published_port)
     if is_kubernetes:
         frontends |= _master_frontends(frontends.values())
     return frontends
@@ -196,8 +204,7 @@ def frontends_of(
 
 def _selects_workload_pods(service: core.Service) -> bool:
     """Whether a Service's endpoints are pods other than the ingress proxy, which is in no host namespace."""
-    selector = service.spec.selector
-    return bool(selector) and selector.get("app.kubernetes.io/name") != PROXY
+    return bool(service.spec.selector) and not selects_proxy(service)
 
 
 def _master_frontends(targets: Iterable[NatTarget]) -> dict[NatFrontend, NatTarget]:

@@ -13,7 +13,7 @@ from typing import Final, Protocol, cast
 
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.kernel.sockets import connect
-from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
@@ -152,6 +152,10 @@ class ConnectionRegistry(Protocol):
     # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
 
+    def is_forbidden(self, route: ProxyRoute, client: str) -> bool:
+        """Whether the client with this IP address may not use a route."""
+        ...
+
     def admit(self, connection: "ProxiedConnection") -> bool:
         """Registers a new connection. Returns False if it must be refused."""
         ...
@@ -184,11 +188,13 @@ class ProxiedConnection:
         self._last_sender: ProxySide | None = None
 
     def accepted(self) -> None:
-        """Starts looking for an endpoint, or resets the client's connection if the proxy is full."""
+        """Starts looking for an endpoint, or resets the client's connection if it is not admitted."""
         transport = self.client.transport
         if transport is None:
             return
-        if not self._proxy.admit(self):
+        # The peer is unknown if the client has already reset the connection.
+        client, *_ = transport.get_extra_info("peername") or ("",)
+        if self._proxy.is_forbidden(self._balancer.route, client) or not self._proxy.admit(self):
             transport.abort()
             return
         self._balancer.open_connections += 1

@@ -13,7 +13,7 @@ from typing import Final
 
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.sockets import datagram_socket
-from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 
 log = get_logger("agent.proxy")
@@ -71,6 +71,7 @@ class DatagramPort:
     `balancer` returns the port's balancer, or None if the port has been removed. If the Service can scale to
     zero, `hold` is called for each datagram with its size and a function that sends it. `hold` returns True
     if it takes the datagram over, to send it once a pod has started, and False if it need not wait.
+    `is_forbidden` tells whether a client's IP address may not use a route.
     """
 
     def __init__(
@@ -79,7 +80,9 @@ class DatagramPort:
         balancer: Callable[[], PortBalancer | None],
         flows: FlowTable,
         hold: Callable[[PortBalancer, int, Send], bool],
+        is_forbidden: Callable[[ProxyRoute, str], bool],
     ) -> None:
+        self._is_forbidden = is_forbidden
         self.socket = bound
         self.flows = flows
         self.clients: dict[_SocketAddress, _Flow] = {}
@@ -94,6 +97,8 @@ class DatagramPort:
             log.debug("a datagram is lost", why=error)
             return
         balancer = self._balancer()
+        if balancer is not None and self._is_forbidden(balancer.route, client[0]):
+            return
         is_held = False
         if balancer is not None and balancer.gate is not None:
             is_held = self._hold(balancer, len(data), partial(self._send, data, client))

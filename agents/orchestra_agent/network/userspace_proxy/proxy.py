@@ -31,6 +31,8 @@ from orchestra_agent.network.services.endpoints import (
     proxied_ports,
     routes_of,
 )
+from orchestra_agent.network.services.frontends import parse_ip
+from orchestra_agent.network.services.privacy import ServicePrivacy
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, FlowTable, Send
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
@@ -311,7 +313,23 @@ class NodePortProxy:
 
     def _receive(self, place: ProxyPort, bound: socket.socket) -> DatagramPort:
         """Returns the object that serves a newly bound UDP socket."""
-        return DatagramPort(bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram)
+        return DatagramPort(
+            bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram, self.is_forbidden
+        )
+
+    def is_forbidden(self, route: ProxyRoute, client: str) -> bool:
+        """Whether a port is private, and the client with this IP address is a stranger."""
+        exposure = self.catalog.exposure
+        ip = parse_ip(client.removeprefix("::ffff:") if "." in client else client)
+        if ip is not None and not exposure.clients.is_stranger(ip):
+            return False
+        key = route.service
+        service = self.catalog.service(key)
+        if service is None:
+            return bool(key[0] or exposure.private_host_ports(key[1]))
+        slices = self.catalog.slices(key)
+        privacy = ServicePrivacy(service, slices, exposure.view, self._node)
+        return privacy.has_private_sockets(is_published=route.proxy_port in self._published.get(key, ()))
 
     def _hold_datagram(self, balancer: PortBalancer, size: int, send: Send) -> bool:
         """Returns whether a datagram is held until a pod has started. `send` then forwards it."""

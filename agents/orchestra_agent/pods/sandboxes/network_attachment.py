@@ -101,10 +101,16 @@ class NetworkAttachment:
         else:
             pool.reserve(self._uid, state.addresses)
             self._policies.add_pod(pod)
+            self._pod_network.exposure.set_pod(pod)
         if state.stage not in (Stage.OPENING, Stage.CLOSED):
             # This pod was started by the previous agent. Its address must be known before the new nftables
             # rules for NetworkPolicies replace that agent's rules.
             self._register_address()
+
+    def update(self, pod: core.Pod) -> None:
+        """Applies a new version of the manifest, whose annotations may open or close its hostPorts."""
+        if self._uid in self._pod_network.exposure.host_ports:
+            self._pod_network.exposure.set_pod(pod)
 
     def _register_address(self) -> None:
         self._policies.set_pod_address(self._uid, self.addresses[0] if self.has_own_namespace else "")

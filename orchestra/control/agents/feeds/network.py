@@ -11,9 +11,11 @@ from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.objects.exposure import policy
+from orchestra.objects.exposure.nodes import site_names
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES, ranges_of, service_networks
-from orchestra.objects.network.sites import ALL, SITE_LABEL, SITES, is_public
+from orchestra.objects.network.sites import ALL, DEFAULT_SITE, SITE_LABEL, SITES, is_public
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
     NETWORK_LABEL,
@@ -76,6 +78,8 @@ def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.Ord
         site=site,
         is_excluded_from_load_balancers=_EXCLUDED_LABEL in labels,
     )
+    if (names := site_names(node)) != {site or DEFAULT_SITE}:
+        network.site_names.extend(sorted(names))
     for each in node.status.addresses:
         if each.type == "ExternalIP" and not is_public(each.address):
             network.own_address = each.address
@@ -130,12 +134,14 @@ class NetworkFeed:
         # The ServiceCIDR named "kubernetes" also has the cluster's pod ranges and domain, in annotations.
         if (default := self._cidrs.get("", KUBERNETES)) is not None:
             ranges = ranges_of(default)
+            stored = default.metadata.annotations
             network = agent.ClusterNetwork(
                 pod_cidrs=map(str, ranges.pods),
                 service_cidrs=map(str, service_networks(self._cidrs.list())),
                 domain=ranges.domain,
                 load_balancer_pool=ranges.pool,
                 encryption=_ENCRYPTIONS.get(ranges.encryption, agent.ClusterNetwork.ENCRYPTION_OFF),
+                exposure_policy=(f"{name}={stored[name]}" for name in policy.ANNOTATIONS if name in stored),
             )
             update = _encode_update(agent.OrderedObject(cluster_network=network))
             # An agent that reconnects gets this update every time, and no later update of a pod reaches an

@@ -14,12 +14,16 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.names import label_value
-from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION, is_private, parse_endpoint
+from orchestra.objects.network.sites import (
+    DEFAULT_SITE,
+    SITE_LABEL,
+    UPLINK_ANNOTATION,
+    is_private,
+    parse_endpoint,
+)
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
-# The name of the site of the masters that have private addresses, unless a user has named it.
-DEFAULT_SITE: Final = "default"
 # The value of `Location.masters` for those masters. They replicate over one private network.
 PRIVATE_MASTERS: Final = "private"
 # A label's value has at most 63 characters. This leaves room for a number.

@@ -47,6 +47,7 @@ from orchestra.control.edge.gateways.plans.programmed import (
     programmed_status,
 )
 from orchestra.objects.codec.content import content_of, encoded_content
+from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import SERVICE, Kind, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
 from orchestra.objects.network.gateways import CLASS, CONTROLLER, GROUP
@@ -95,11 +96,12 @@ def _service_metadata(gateway: ParsedResource, suffix: str = "") -> meta.ObjectM
     owner = meta.OwnerReference(
         apiVersion=f"{GROUP}/v1", kind=GATEWAY, name=name, uid=gateway.metadata.uid, controller=True
     )
+    exposure = {EXPOSURE: gateway.exposure_choice} if gateway.exposure_choice else {}
     return meta.ObjectMeta(
         namespace=gateway.ref.namespace,
         name=service_name(name, suffix),
         labels={**infrastructure.get("labels", {}), **name_label},
-        annotations=infrastructure.get("annotations", {}),
+        annotations={**infrastructure.get("annotations", {}), **exposure},
         ownerReferences=[owner],
     )
 

@@ -33,6 +33,8 @@ from orchestra.control.edge.route_table import (
 )
 from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.objects.copying import copy_of
+from orchestra.objects.exposure.defaults import ANY_HOST
+from orchestra.objects.exposure.verdicts import ObjectExposure
 from orchestra.objects.ingress.nginx.access import exempt_from_authentication
 from orchestra.objects.ingress.parsing import parse_ingress_settings
 from orchestra.objects.ingress.reader import ObjectLookup
@@ -183,6 +185,10 @@ class _Translator:
             sign_in_urls = self._protection.urls_outside(rules)
             for key, part in hosts.items():
                 hosts[key] = part._replace(protection=self._protection.of_host(key.name))
+        exposure = ObjectExposure(self._metadata.annotations)
+        hosts = {
+            key: part._replace(exposure=exposure.of(key.name or ANY_HOST)) for key, part in hosts.items()
+        }
         # An Ingress adds no fronts of its own. It uses HTTP_FRONT and HTTPS_FRONT.
         source_routes = SourceRoutes(
             self._source,

@@ -13,6 +13,7 @@ from orchestra.control.edge.route_table.host_tls import (
 )
 from orchestra.control.edge.route_table.ranking import RankedRule, Tier
 from orchestra.control.edge.route_table.sources import HostKey, HostPart, RouteConflict, namespace_of
+from orchestra.objects.exposure.verdicts import Exposure
 from orchestra.objects.network.path_patterns import RuleOutline, serving_order
 from orchestra.pb import routes_v1_pb2 as routes
 
@@ -41,6 +42,8 @@ def merge_host_parts(
     certificate_source = ""
     for source, part in parts:
         host.ends_search |= part.ends_search
+        if part.exposure != Exposure():
+            host.exposures.add(source=source, choice=part.exposure.choice, scope=part.exposure.scope)
         if source in too_large:
             conflicts[source] = [RouteConflict(key, "")]
             continue

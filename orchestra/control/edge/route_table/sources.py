@@ -6,6 +6,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from orchestra.control.edge.route_table.ranking import RankedRule
+from orchestra.objects.exposure.verdicts import Exposure
 from orchestra.pb import routes_v1_pb2 as routes
 
 # The protocol to a backend, by its Service port's appProtocol in lower case. H2C is HTTP/2 without TLS.
@@ -63,6 +64,7 @@ class HostPart(NamedTuple):
     stream: routes.Stream | None = None
     # They apply to the rules of all Ingresses in the source's namespace.
     scripts: Sequence[routes.HostScript] = ()
+    exposure: Exposure = Exposure()
 
 
 @dataclass(frozen=True, slots=True)

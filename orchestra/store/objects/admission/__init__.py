@@ -12,6 +12,7 @@ from typing import Any
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.devices import DeviceAdminAccess
+from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
 from orchestra.store.objects.admission.plugins.ingress_classes import (
     DefaultIngressClass,
     IngressWarnings,
@@ -81,6 +82,8 @@ def built_in_plugins(
         CompiledExpressions(),
         ServiceRanges(lookups),
         ServiceAllocation(ports, addresses),
+        # Its warning names the node ports that were just allocated.
+        ExposureScopes(lookups),
     )
 
 

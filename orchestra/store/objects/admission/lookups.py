@@ -83,6 +83,11 @@ class LookupCache:
             return request.write_options.planned_object(kind, namespace if kind.namespaced else "", name)
         return None
 
+    async def get_uncached(self, kind: Kind[ObjectT], name: str, namespace: str) -> ObjectT | None:
+        """Reads an object from the store. It adds no precondition, so the object may change often."""
+        kv = await self._store.get(kind.key(namespace, name).encode())
+        return self._decoder.decode(kind, kv) if kv else None
+
     async def list_uncached(self, kind: Kind[ObjectT]) -> list[ObjectT]:
         """Reads all objects of a cluster-scoped kind from the store. It adds no precondition.
 

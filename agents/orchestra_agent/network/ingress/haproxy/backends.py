@@ -23,6 +23,7 @@ from orchestra_agent.network.ingress.haproxy.escaping import (
     header_value,
     quote_for_message,
 )
+from orchestra_agent.network.ingress.haproxy.exposure import PRIVATE_MARK
 from orchestra_agent.network.ingress.haproxy.policies import (
     access,
     balancing,
@@ -257,7 +258,9 @@ def fixed_response_backend(rule: routes.Rule, front: routes.Front) -> tuple[Back
     returning = f"http-request return status {status}"
     encoded_text = ""
     if text and text.isprintable():
-        returning += " content-type text/plain lf-string %[var(txn.to),field(2,:),b64dec]"
+        returning += (
+            f" content-type text/plain lf-string %[var(txn.to),field(2,:),ltrim({PRIVATE_MARK}),b64dec]"
+        )
         encoded_text = base64.b64encode(text.encode()).decode()
     elif text:
         # HAProxy would escape the control characters of a text from the map.

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.exposure.clients import Clients
+from orchestra_agent.network.exposure.state import ExposureView
 
 # (the front's name, the host name, whether a `*` in the host name matches only one DNS label)
 HostKey = tuple[str, str, bool]
@@ -62,6 +64,9 @@ class DesiredConfig:
     # The ports of Services that scale to zero. While such a port has no endpoints, HAProxy passes its
     # requests to the agent, which holds them.
     scale_to_zero_ports: frozenset[ServicePort] = frozenset()
+    # Which routes are private on this node, and who may use them.
+    exposure: ExposureView = field(default_factory=ExposureView)
+    clients: Clients = field(default_factory=Clients)
 
 
 @dataclass(frozen=True)

@@ -42,6 +42,7 @@ from orchestra_agent.network.ingress.haproxy.conditions import (
     widened_tests,
 )
 from orchestra_agent.network.ingress.haproxy.escaping import UnservableRule, digest, quote_for_message
+from orchestra_agent.network.ingress.haproxy.exposure import PRIVATE_MARK
 from orchestra_agent.network.ingress.haproxy.paths import normalized_path
 from orchestra_agent.network.ingress.haproxy.policies.client_certificates import with_host_settings
 from orchestra_agent.network.ingress.haproxy.request_log.labels import Label, labeled_target, labels_in
@@ -82,6 +83,8 @@ Step = tuple[str, int, str]
 class HostPlan:
     """What one host adds to the configuration."""
 
+    # The sources whose rules and stream are private.
+    private_sources: frozenset[str] = frozenset()
     # The entries of the map.
     entries: dict[str, str] = field(default_factory=dict)
     # By `BackendSpec.key`, the name by which map entries refer to a backend.
@@ -99,6 +102,10 @@ class HostPlan:
     stream_target: str = ""
     terminator: tuple[str, str] | None = None
     resources: dict[str, set[Resource]] = field(default_factory=dict)
+
+    def mark_of(self, source: str) -> str:
+        """Returns the start of the field TEXT in the targets of a source."""
+        return PRIVATE_MARK if source in self.private_sources else ""
 
 
 class _Rule(NamedTuple):
@@ -137,9 +144,14 @@ def name_at_level(name: str, level: int) -> tuple[str, str]:
     return f"{name},field(-1,.,{labels})", f" {{ {name},field({labels + 1},.) -m len 1: }}"
 
 
-def plan_host(host: routes.Host, front: routes.Front, rejected: Mapping[str, str]) -> HostPlan:
+def plan_host(
+    host: routes.Host,
+    front: routes.Front,
+    rejected: Mapping[str, str],
+    private_sources: frozenset[str] = frozenset(),
+) -> HostPlan:
     """Compiles a host. `rejected` has HAProxy's reason for each snippet that it has rejected."""
-    plan = HostPlan()
+    plan = HostPlan(private_sources)
     if not HOST_NAME_PATTERN.fullmatch(host.name):
         plan.refused = {rule.source: f"{quote_for_message(host.name)} is no host name" for rule in host.rules}
         return plan
@@ -329,7 +341,8 @@ def _error_rule(rule: routes.Rule, rejected: Mapping[str, str], plan: HostPlan) 
     is_pattern = rule.path.type == routes.Match.PATTERN
     # The rule's path is checked by its ACLs, and its path key is "/". So the rule is a candidate for every
     # request, and the map cannot send a request straight to a later rule.
-    return _Rule(_ALL_PATHS, bool(acls), acls, labeled_target(backend.key, rule), is_pattern, is_widened)
+    target = labeled_target(backend.key, rule, text=plan.mark_of(rule.source))
+    return _Rule(_ALL_PATHS, bool(acls), acls, target, is_pattern, is_widened)
 
 
 def _outline(original: routes.Rule, compiled: _Rule) -> RuleOutline:
@@ -376,6 +389,7 @@ def _compile(rule: routes.Rule, front: routes.Front, rejected: Mapping[str, str]
         raise UnservableRule(f"HAProxy rejects a rule: {rejected[min(rejected_snippets)]}")
     plan.snippets |= snippets
     plan.backends |= {backend.key: backend for backend in needed}
+    text = plan.mark_of(rule.source) + text
     shares = {labeled_target(each.key, rule, each.service, text): weight for each, weight in weights.items()}
     return _Rule(path_keys, is_conditional, acls, weighted_target(shares, plan.entries), is_pattern)
 

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.addresses import host_port
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.exposure.state import ExposureView
 from orchestra_agent.network.ingress.haproxy import certificates, tenancy
 from orchestra_agent.network.ingress.haproxy.backends import (
     HELD,
@@ -33,6 +34,7 @@ from orchestra_agent.network.ingress.haproxy.desired import (
     ServicePort,
 )
 from orchestra_agent.network.ingress.haproxy.endpoint_tables import TableCache, shared_entries, table_name
+from orchestra_agent.network.ingress.haproxy.exposure import private_sources
 from orchestra_agent.network.ingress.haproxy.hosts import (
     ALL_NAMES,
     EXACT,
@@ -96,6 +98,8 @@ class Frontend(NamedTuple):
     listener_levels: str = ""
     # Whether any route, of any front, has an access log. See `request_log/directives.py`.
     has_access_log: bool = False
+    # The networks of the clients that are no strangers, separated by spaces.
+    private_clients: str = ""
 
     def terminator_options(self) -> dict[str, str]:
         """Returns the options of each terminator, by its name."""
@@ -161,6 +165,7 @@ class ProxyPlanner:
         # These cache the previous plan's parts. The tuples in the first two have the inputs, then the result.
         self._hosts: dict[HostKey, tuple[routes.Host, routes.Front, HostPlan]] = {}
         self._pools: dict[str, tuple[object, Pool]] = {}
+        self._exposure = ExposureView()
         self._pems: dict[str, Pem] = {}
 
     def plan(self, desired: DesiredConfig, rejected: Mapping[str, str]) -> ProxyPlan:
@@ -185,6 +190,9 @@ class ProxyPlanner:
         self, desired: DesiredConfig, rejected: Mapping[str, str], plan: ProxyPlan
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
+        if desired.exposure != self._exposure:
+            self._exposure = desired.exposure
+            earlier = {}
         backends: dict[str, BackendSpec] = {}
         # If a request for a.b.com matches none of that host's rules, it normally falls through to *.b.com.
         # `isolate_hosts` turns that off if it would pass an Ingress's requests to another tenant's namespace.
@@ -198,7 +206,7 @@ class ProxyPlanner:
                 or cached[:2] != (host, listener.front)
                 or not rejected.keys().isdisjoint(cached[2].snippets)
             ):
-                compiled = plan_host(host, listener.front, rejected)
+                compiled = plan_host(host, listener.front, rejected, private_sources(host, desired.exposure))
                 connections.plan_host_connections(host, listener.front, rejected, compiled)
             else:
                 compiled = cached[2]
@@ -298,6 +306,7 @@ class ProxyPlanner:
                 owner=name.rpartition("/")[0],
                 options=front.options.SerializeToString(deterministic=True).hex(),
                 has_access_log=any(is_logged(each, front.options.access_log) for each in log_switches),
+                private_clients=" ".join(map(str, desired.clients.networks)),
                 is_tcp=front.tcp,
                 port_options=port_options,
                 terminators="\n".join(terminator + options for terminator, options in terminators),

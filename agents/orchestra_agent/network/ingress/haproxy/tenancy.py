@@ -91,7 +91,9 @@ def isolate_hosts(hosts: Mapping[HostKey, routes.Host]) -> Mapping[HostKey, rout
         return hosts
     # By front: what an isolated host gets of the host without a name.
     defaults = {
-        host.front: routes.Host(rules=_default_rules(host), scripts=_default_scripts(host))
+        host.front: routes.Host(
+            rules=_default_rules(host), scripts=_default_scripts(host), exposures=host.exposures
+        )
         for host in hosts.values()
         if not host.name
     }

@@ -117,7 +117,7 @@ class GatewayPlan:
         """
         ref = self.resource.ref
         shared = self.listeners_of(ref), self.udp_ports, self.identity.pem, self._allows_listener_sets
-        facts: dict[Fact, object] = {ref: shared}
+        facts: dict[Fact, object] = {ref: (shared, self.resource.exposure_choice)}
         for listener_set, plan in self.listener_sets.items():
             facts[listener_set] = plan.listeners, plan.refusal
         for port, names in self.hostnames_by_port.items():

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.objects.codec.content import content_of
+from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, custom, meta
 
@@ -73,6 +74,11 @@ class ParsedResource(NamedTuple):
     def created(self) -> int:
         """The object's creationTimestamp, in seconds."""
         return int(self.metadata.creationTimestamp.seconds)
+
+    @property
+    def exposure_choice(self) -> str:
+        """A Gateway's choice between private and public, which applies to its Services and its routes."""
+        return self.metadata.annotations.get(EXPOSURE, "")
 
 
 class ConditionValue(NamedTuple):

@@ -26,6 +26,8 @@ from orchestra.control.edge.gateways.plans.tls_policies import BackendSecurity
 from orchestra.control.edge.gateways.plans.udp import UdpPort, UdpRoute
 from orchestra.control.edge.route_table import HostKey, HostPart, RankedRule, SourceRoutes, rank_rule
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN, asks_for_sign_in
+from orchestra.objects.exposure.defaults import ANY_HOST
+from orchestra.objects.exposure.verdicts import ObjectExposure
 from orchestra.objects.network import client_certificates
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.route_revisions import unguard_rules
@@ -183,6 +185,7 @@ def _attach(
         pairs += sum(len(names) for _, names in matching)
         if pairs > _PAIRS_MAX:
             raise RouteTooLarge(f"It has more than {_PAIRS_MAX} pairs of a listener and a hostname")
+        exposure = ObjectExposure(route.metadata.annotations, gateway.resource.exposure_choice)
         for listener, names in matching:
             plan.attachments.append(attachment_fact(listener.owner, listener.name))
             plan.gateways.add(gateway.resource.ref)
@@ -200,7 +203,8 @@ def _attach(
                 inputs.dependencies |= dict.fromkeys(gateway.rival_facts(listener, name))
                 # Of the listeners on one port, only the one that best matches a host name gets its requests.
                 if gateway.is_most_specific(listener, name):
-                    hosts.update((HostKey(front, name), part) for front in listener.fronts)
+                    exposed = part._replace(exposure=exposure.of(name or ANY_HOST))
+                    hosts.update((HostKey(front, name), exposed) for front in listener.fronts)
     if len(hosts) * size > _BYTES_MAX:
         raise RouteTooLarge(
             f"With a copy for each port and hostname, its rules have more than {_BYTES_MAX} bytes"

@@ -16,11 +16,13 @@ A request that is `handed_over` has passed these rules before (see `handover.py`
 """
 
 import ipaddress
+from collections.abc import Iterable
 from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.backends import if_host_has_port
 from orchestra_agent.network.ingress.haproxy.escaping import HEADER_NAME
+from orchestra_agent.network.ingress.haproxy.exposure import PRIVATE_CLIENT
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.policies.transport import SCHEME_HEADERS
 from orchestra_agent.network.ingress.haproxy.subrequests import LOCAL_BIND
@@ -51,7 +53,7 @@ def connection_rules(options: routes.ProxyOptions) -> list[str]:
     if not (options.proxy_protocol and is_behind_proxy(options)):
         return []
     return [
-        *_trust_acl("load_balancer", "src", options),
+        *address_acl("load_balancer", "src", options.trusted_proxies),
         # The `bind` lines of Unix sockets have `accept-proxy`, and their peers have no address yet.
         "tcp-request connection expect-proxy layer4 if load_balancer",
     ]
@@ -61,7 +63,7 @@ def session_rules(options: routes.ProxyOptions) -> list[str]:
     """Returns the rules that store the peer's address, and whether it is trusted, once per connection."""
     lines = ["tcp-request session set-var(sess.client) src,concat()"]
     if is_behind_proxy(options):
-        lines += _trust_acl("trusted_address", "src", options)
+        lines += address_acl("trusted_address", "src", options.trusted_proxies)
         # A subrequest has its client's address, but headers that an Ingress has chosen.
         is_direct = f"!handed_over !{{ so_name -m str {LOCAL_BIND} }}"
         lines.append(f"tcp-request session set-var(sess.trusted) bool(1) if trusted_address {is_direct}")
@@ -191,7 +193,7 @@ def _client_address_rules(header: str, options: routes.ProxyOptions) -> list[str
             address = f"req.hdr_ip({header},-{position})"
             lines.append(f"http-request set-var(txn.client) {address} if {condition}")
             if position < _PROXIES_MAX:
-                lines += _trust_acl(f"trusted_proxy{position}", address, options)
+                lines += address_acl(f"trusted_proxy{position}", address, options.trusted_proxies)
                 condition += f" trusted_proxy{position}"
     lines += [
         "http-request set-var(txn.client) req.hdr_ip(x-real-ip) if handed_over",
@@ -213,9 +215,14 @@ def _client_address_rules(header: str, options: routes.ProxyOptions) -> list[str
     return lines
 
 
-def _trust_acl(name: str, address: str, options: routes.ProxyOptions) -> list[str]:
-    """Returns the lines of an ACL that is true if the sample expression `address` is a trusted proxy's."""
-    networks = [pattern for network in options.trusted_proxies for pattern in _patterns(network)]
+def private_client_acl(frontend: Frontend) -> list[str]:
+    """Returns the lines of the ACL for the clients that may use private routes."""
+    return address_acl(PRIVATE_CLIENT, "src", frontend.private_clients.split())
+
+
+def address_acl(name: str, address: str, cidrs: Iterable[str]) -> list[str]:
+    """Returns the lines of an ACL that is true if the sample expression `address` is in one of the CIDRs."""
+    networks = [pattern for network in cidrs for pattern in _patterns(network)]
     starts = range(0, len(networks), _NETWORKS_PER_LINE)
     lines = [f"acl {name} {address} {' '.join(networks[at : at + _NETWORKS_PER_LINE])}" for at in starts]
     return lines or [f"acl {name} always_false"]

@@ -28,6 +28,7 @@ from orchestra_agent.network.ingress.haproxy.backends import (
     RELEASED,
     RELEASED_STREAMS,
 )
+from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN
 from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool
 from orchestra_agent.network.ingress.haproxy.frontends.request_syntax import (
     classifying_rules,
@@ -60,7 +61,7 @@ from orchestra_agent.network.ingress.haproxy.spec import (
     section,
 )
 from orchestra_agent.network.ingress.haproxy.state import ProxyState
-from orchestra_agent.network.ingress.haproxy.subrequests import local_bind
+from orchestra_agent.network.ingress.haproxy.subrequests import LOCAL_BIND, local_bind
 from orchestra_agent.network.ingress.haproxy.templates import request_id_assignments
 
 # A backend that leads back to the proxy of this or another node would cause a loop that uses up all
@@ -97,7 +98,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
     logging = log_directives(options.access_log, client, state.has_access_log)
     for front, frontend in state.frontends.items():
         if frontend.is_tcp:
-            yield dispatcher.tcp_frontend(front, public_listener(frontend, options))
+            yield dispatcher.tcp_frontend(front, frontend, public_listener(frontend, options))
             continue
         if frontend.terminators:
             yield from dispatcher.dispatcher_sections(
@@ -120,6 +121,9 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         chains = "".join(lines for level in steps[front].values() for lines in level)
         slow_path = preparation.slow_path + request_id_assignments(chains)
         yield from _routing(front, frontend, steps[front], slow_path, logging)
+        # A subrequest has its client's address, but a public route may ask a private one to admit that client.
+        refusal = f"use_backend {NOT_FOUND.key} if {IS_FORBIDDEN} !{{ so_name -m str {LOCAL_BIND} }}"
+        yield section([*forwarded.private_client_acl(frontend), refusal])
         if forwarded.is_behind_proxy(options):
             yield section(handover.other_scheme_rules(frontend, state))
         if buffers_requests:

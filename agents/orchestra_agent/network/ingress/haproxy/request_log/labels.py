@@ -3,7 +3,7 @@
 A map entry that leads to a backend has the value `BACKEND:TEXT:LABEL:SWITCH`, of which the later fields may
 be missing. The look-up that routes a request thus also labels it, and a new route needs no reload.
 
-- TEXT is the body of a fixed response, and is usually empty.
+- TEXT is the body of a fixed response, and is usually empty. `../exposure.py` may put a mark before it.
 - LABEL is KIND/NAMESPACE/NAME of the route. Unless the proxy itself responds, `>NAMESPACE/SERVICE/PORT`
   follows.
 - SWITCH is there if the route has an annotation that turns its access log on or off.

@@ -97,7 +97,7 @@ def plan_host_connections(
         return
     try:
         if host.HasField("stream"):
-            _add_stream(stream_backends(host.stream, front), rejected, plan)
+            _add_stream(stream_backends(host.stream, front), rejected, plan, plan.mark_of(host.stream.source))
         elif host.HasField("tls"):
             _add_terminator(host.tls, rejected, plan)
     except UnservableRule as why:
@@ -117,11 +117,14 @@ def _check(snippets: Iterable[str], rejected: Mapping[str, str]) -> None:
             raise UnservableRule(f"HAProxy rejects the host's settings: {rejected[snippet]}")
 
 
-def _add_stream(weights: Mapping[BackendSpec, int], rejected: Mapping[str, str], plan: HostPlan) -> None:
+def _add_stream(
+    weights: Mapping[BackendSpec, int], rejected: Mapping[str, str], plan: HostPlan, mark: str = ""
+) -> None:
     _check((backend.rules for backend in weights), rejected)
     plan.snippets.update(backend.rules for backend in weights)
     plan.backends |= {backend.key: backend for backend in weights}
-    plan.stream_target = weighted_target({each.key: weight for each, weight in weights.items()}, plan.entries)
+    shares = {f"{each.key}:{mark}" if mark else each.key: weight for each, weight in weights.items()}
+    plan.stream_target = weighted_target(shares, plan.entries)
 
 
 def _add_terminator(tls: routes.HostTls, rejected: Mapping[str, str], plan: HostPlan) -> None:

@@ -1,0 +1,85 @@
+"""Builds the warning with which a write tells its author that it has made something public."""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.nodes import NodePlace
+from orchestra.objects.exposure.policy import Policy
+from orchestra.objects.exposure.verdicts import Default, Exposure, Verdict, decide
+from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
+from orchestra.objects.network.sites import is_public
+from orchestra.pb import core
+
+_NAMES_MAX = 3
+
+
+class Audience(NamedTuple):
+    """The cluster in which something is created."""
+
+    # The public nodes, by name.
+    nodes: Mapping[str, NodePlace]
+    policy: Policy
+    # The scope of new keys.
+    scope: str
+
+    def nodes_for(self, default: Default) -> list[str]:
+        return [name for name, node in self.nodes.items() if self.is_public(default, node)]
+
+    def is_public(self, default: Default, node: NodePlace) -> bool:
+        return decide(Exposure(scope=self.scope), default, node, self.policy) is Verdict.PUBLIC
+
+
+def about_hosts(hosts: Iterable[str], audience: Audience) -> str:
+    """Returns the statement about a route's new keys, or "" if they are private."""
+    nodes_by_host = {
+        host: audience.nodes_for(defaults.of_host("" if host == defaults.ANY_HOST else host))
+        for host in hosts
+    }
+    public = sorted(host for host, nodes in nodes_by_host.items() if nodes)
+    if not public:
+        return ""
+    names = ["its rules without a host name" if host == defaults.ANY_HOST else host for host in public]
+    return f"anyone on the internet can reach {_some(names)} at the node {_some(nodes_by_host[public[0]])}"
+
+
+def about_service(service: core.Service, audience: Audience) -> str:
+    """Returns the statement about a Service's ports, or "" if they are private."""
+    if publishes_ports(service):
+        host_ip = host_ip_of(service)
+        if host_ip not in ("", "0.0.0.0", "::") and not is_public(host_ip):
+            return ""
+        return _about_pod_ports([port.port for port in service.spec.ports], audience)
+    numbers = [port.nodePort for port in service.spec.ports if port.nodePort]
+    nodes = [
+        name
+        for name, node in audience.nodes.items()
+        if audience.is_public(defaults.of_node_port(service, node), node)
+    ]
+    if not (numbers and nodes):
+        return ""
+    return f"anyone on the internet can reach the node port {_some(numbers)} at the node {_some(nodes)}"
+
+
+def about_host_ports(spec: core.PodSpec, audience: Audience) -> str:
+    """Returns the statement about a pod's or a template's hostPorts, or "" if they are private."""
+    ports = (port for port in defaults.host_ports(spec) if port.hostIP not in ("127.0.0.1", "::1"))
+    return _about_pod_ports([port.hostPort or port.containerPort for port in ports], audience)
+
+
+def _about_pod_ports(numbers: list[int], audience: Audience) -> str:
+    nodes = audience.nodes_for(Default.IN_SCOPE)
+    if not (numbers and nodes):
+        return ""
+    reach = f"anyone on the internet can reach the port {_some(list(dict.fromkeys(numbers)))}"
+    if audience.nodes[nodes[0]].is_alone:
+        return f"{reach} at the node {nodes[0]}"
+    return f"{reach} whenever its pod runs on the node {_some(nodes, 'or')}"
+
+
+def _some(items: list[str] | list[int], conjunction: str = "and") -> str:
+    """Joins the first few items, as in "a, b and c"."""
+    texts = list(map(str, items[:_NAMES_MAX]))
+    if len(items) > _NAMES_MAX:
+        texts.append(f"{len(items) - _NAMES_MAX} more")
+    return f" {conjunction} ".join(filter(None, (", ".join(texts[:-1]), texts[-1])))
