@@ -38,6 +38,7 @@ unlisted:
   orchestra.dev/fault: an annotation of audit events, which describes the injected fault
   orchestra.dev/notification: the type of the Secrets that describe destinations of notifications
   orchestra.dev/holder: a claim inside ServiceAccount tokens
+  orchestra.dev/requester: a claim inside ServiceAccount tokens
   orchestra.dev/snapshot-protection: the finalizer of a VolumeSnapshot
   orchestra.dev/token: an obsolete annotation, which the leader only removes
 sections:

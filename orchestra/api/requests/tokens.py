@@ -21,6 +21,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS_MIN, account_of, projected_tokens
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import authentication, core
+from orchestra.security.access.authn.provider_users import record_id
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
@@ -137,6 +138,7 @@ def signed_token(
     now = gate.credential_cache.now_seconds()
     # Each certificate authority is created together with a token signing key of the same ID. Use the newest.
     key_id = keys.trust.authorities[-1].id
+    actor = CALLER.get().actor.name
     claims = Claims(
         key=key_id,
         namespace=account.metadata.namespace,
@@ -146,6 +148,7 @@ def signed_token(
         issued_seconds=now,
         expires_seconds=now + seconds,
         holder=holder,
+        requester=record_id(actor) if not actor.startswith("system:") else "",
     )
     if bound is not None:
         kind = kind_of(bound)

@@ -4,6 +4,7 @@ A new user's credentials are printed as a "context file", Orchestra's counterpar
 token is identified by its `id`, and its `name` field holds the text of --description.
 """
 
+import contextlib
 import math
 from collections.abc import Sequence
 from functools import partial
@@ -11,20 +12,25 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.base.errors import NotFound, NotSupported, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
+from orchestra.cli.printing.revocations import admission_notes, notes, removal_lines
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import config_text
 from orchestra.client.contexts import Config, Context
 from orchestra.objects.printers.ages import human_duration
+from orchestra.pb.access_v1_pb2 import Revocation
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.auth.tokens import is_join_string, parse_join_string, token_id
 
 _ROLE_BY_TOKEN_TYPE = {Credential.AGENT_TOKEN: "agent", Credential.MASTER_TOKEN: "master"}
 _REVOCABLE_TYPES = ("node", "master", "user", "token")
+_UNTIL_UPGRADED = (
+    "Upgrade all masters, and run this command again. Until then, disable the account at the provider"
+)
 
 
 def _ttl_seconds(session: Session) -> int:
@@ -66,7 +72,8 @@ async def _create_token(session: Session) -> int:
 async def _list_credentials(session: Session, types: Sequence[int]) -> list[tuple[Credential, str, str]]:
     """Returns the credentials of these types, oldest first, each with its texts for EXPIRES and AGE."""
     session.reject_arguments()
-    credentials = [each for each in await session.client.list_credentials() if each.type in types]
+    listed = await session.client.list_credentials(with_provider_users=Credential.PROVIDER_USER in types)
+    credentials = [each for each in listed if each.type in types]
     now = session.now_ns() // NS_PER_SECOND
     rows = []
     for each in sorted(credentials, key=lambda each: (each.created_seconds, each.name)):
@@ -105,11 +112,20 @@ async def _list_tokens(session: Session) -> int:
 
 
 async def _list_users(session: Session) -> int:
-    rows = [
-        [each.name, ",".join(each.groups) or "<none>", expires, age]
-        for each, expires, age in await _list_credentials(session, (Credential.USER,))
-    ]
-    return _print_table(session, "users", "NAME GROUPS EXPIRES AGE", rows)
+    listed = await _list_credentials(session, (Credential.USER, Credential.PROVIDER_USER))
+    rows = []
+    for each, expires, age in listed:
+        if each.type == Credential.USER:
+            state = "expired" if expires == "expired" else "active"
+            rows.append([each.name, ",".join(each.groups) or "<none>", expires, age, state])
+        else:
+            state = "revoked" if each.provider_user.revocation.is_in_force else "active"
+            # The provider chooses the name, which must not control the terminal.
+            name = each.name if each.name.isprintable() else ascii(each.name)
+            rows.append([name, "<provider>", "<provider>", age, state])
+    if all(each.type == Credential.USER for each, _, _ in listed):
+        return _print_table(session, "users", "NAME GROUPS EXPIRES AGE", [row[:-1] for row in rows])
+    return _print_table(session, "users", "NAME GROUPS EXPIRES AGE STATUS", rows)
 
 
 async def _create_user(session: Session) -> int:
@@ -171,28 +187,67 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         subject_type = subject_type.lower().removesuffix("s")
     if subject_type not in _REVOCABLE_TYPES or not words or not all(words):
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
+    if subject_type != "user" and getattr(session.options, "force", False):
+        raise UsageError("--force is only for users")
+    status = 0
     for name in words:
         if subject_type == "token":
             # The user may paste a join string, a whole token, or a token's ID (its public part).
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
-        revoked = await session.client.revoke(subject_type, name)
-        session.print_line(f"{subject_type}/{name} revoked")
-        # Revoking a machine also revokes the join token with which it joined.
-        for each in revoked:
-            if each.type in _ROLE_BY_TOKEN_TYPE and subject_type != "token":
-                session.print_line(f"token/{each.id} revoked")
-            elif each.type == Credential.NODE and subject_type == "master":
-                session.print_line(f"node/{each.name} revoked")
-            elif each.type == Credential.VPN_CLIENT:
-                # The ID is vpn-client/NAME/OWNER.
-                session.print_line(f"vpnclient/{each.id.split('/')[1]} removed")
-    if subject_type == "master":
-        # The revoked master knew the certificate authority's private key, and the key that encrypts the
-        # stored Secrets. So the cluster replaces both.
-        session.print_line(
-            "The certificate authority and the key for Secrets are replaced. Users must run "
-            "`orchestra config refresh`. That machine has a copy of every Secret, so change their values."
+        revocation = await _revocation(session, subject_type, name)
+        if not revocation.older_masters:
+            session.print_line(f"{subject_type}/{name} revoked")
+        for line in (*removal_lines(subject_type, name, revocation), *notes(subject_type, name, revocation)):
+            session.print_line(line)
+        if revocation.older_masters:
+            session.warn(
+                f"error: user/{name} is only partly revoked. These masters run an earlier release, and "
+                f"accept the user's tokens: {', '.join(revocation.older_masters)}. {_UNTIL_UPGRADED}"
+            )
+            status = 1
+    return status
+
+
+async def _revocation(session: Session, holder: Any, name: str) -> Revocation:
+    """Revokes one holder, as far as the master's release can."""
+    client = session.client
+    force = holder == "user" and session.options.force
+    try:
+        return await client.revoke_access(holder, name, force=force)
+    except NotSupported:
+        # An open cluster refuses the calls below with the same error.
+        has_sign_in = holder != "token" and (await client.security_status()).has_sign_in
+    except NotFound as error:
+        if holder == "user" and (await client.security_status()).has_sign_in:
+            raise OrchestraError(
+                f"{error.message}. To refuse a provider's user whom the cluster has not seen, add --force"
+            ) from None
+        raise
+    if holder == "user" and (has_sign_in or force):
+        with contextlib.suppress(NotFound):
+            await client.revoke(holder, name)
+        raise OrchestraError(
+            f"user/{name} is only partly revoked. The master has removed any stored credentials, dashboard "
+            "sessions and VPN clients, but runs an earlier release, which cannot refuse a sign-in provider's "
+            f"tokens. {_UNTIL_UPGRADED}"
         )
+    revoked = await client.revoke(holder, name)
+    if has_sign_in:
+        session.warn(
+            "warning: the master runs an earlier release, which keeps the keys of protected applications. "
+            "To replace them: orchestra delete secret -n kube-system orchestra-session-keys"
+        )
+    return Revocation(credentials=revoked, has_sign_in=has_sign_in)
+
+
+async def _admit_users(session: Session) -> int:
+    if not session.arguments:
+        raise UsageError("name the user to admit: see `orchestra user list`")
+    for name in session.arguments:
+        for record in await session.client.admit_user(name):
+            session.print_line(f"user/{record.name} admitted")
+    for line in admission_notes():
+        session.print_line(line)
     return 0
 
 
@@ -201,6 +256,9 @@ _MASTER = Flag(
     "The addresses at which the new machine or user reaches the masters (HOST:PORT,...; default: those "
     "that the masters advertise).",
     type="list",
+)
+_FORCE = Flag(
+    "force", "Refuse a sign-in provider's user even if the cluster has not seen that name.", type="bool"
 )
 _TOKEN_FLAGS = (
     Flag("ttl", "How long the token is valid. 0 means no expiry.", type="duration", default=86400.0),
@@ -233,7 +291,7 @@ COMMANDS = (
         ),
     ),
     Command(
-        "user", "Create, list and revoke the credentials of people.", "SUBCOMMAND [options]",
+        "user", "Create, list, revoke and admit people.", "SUBCOMMAND [options]",
         examples="""
         # Prints a file that the person passes to `orchestra config import`
         orchestra user create ada --groups dev
@@ -242,19 +300,23 @@ COMMANDS = (
         commands=(
             Command("user create", "Print a configuration file with new credentials. It is shown only once.",
                     "NAME [options]", _USER_FLAGS, "orchestra user create ada --groups dev", _create_user),
-            Command("user list", "List the users.", "[options]", (NO_HEADERS,),
-                    "orchestra user list", _list_users),
-            Command("user revoke", "Revoke users' credentials, and end their open requests.", "NAME...", (),
-                    "orchestra user revoke ada", partial(_revoke, "user")),
+            Command("user list", "List the users, and those who have signed in through a provider.",
+                    "[options]", (NO_HEADERS,), "orchestra user list", _list_users),
+            Command("user revoke",
+                    "End users' credentials, sessions, VPN clients and open requests. A sign-in provider's "
+                    "user is refused until `user admit`.",
+                    "NAME... [options]", (_FORCE,), "orchestra user revoke ada", partial(_revoke, "user")),
+            Command("user admit", "Let revoked users of a sign-in provider sign in again.", "NAME...", (),
+                    "orchestra user admit ada@example.com", _admit_users),
         ),
     ),
     Command(
         "revoke", "Immediately revoke the access of a lost or stolen machine, a user, or a join token.",
-        "(node/NAME | master/NAME | user/NAME | token/ID)", (),
+        "(node/NAME | master/NAME | user/NAME | token/ID)", (_FORCE,),
         """
         # A node: its pods move to other nodes, and the token with which it joined is revoked too
         orchestra revoke node/pi-garden
-        # A master: it is removed from the cluster, and every key that it had is replaced
+        # A master: it is removed from the cluster, and the cluster's keys are replaced
         orchestra revoke master/m3
         """,
         partial(_revoke, ""),

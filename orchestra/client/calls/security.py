@@ -170,9 +170,13 @@ class SecurityCalls:
         answer: pb.CreateUserResponse = await self._call_method("Access/CreateUser", request, write=True)
         return answer
 
-    async def list_credentials(self) -> list[trust.Credential]:
-        """Returns the join tokens, users and nodes, without their secrets."""
-        return list((await self._call_method("Access/ListCredentials", pb.ListCredentialsRequest())).items)
+    async def list_credentials(self, *, with_provider_users: bool = False) -> list[trust.Credential]:
+        """Returns the join tokens, users and nodes, without their secrets.
+
+        with_provider_users: adds a record for each user of an OpenID Connect provider that has been seen.
+        """
+        request = pb.ListCredentialsRequest(with_provider_users=with_provider_users)
+        return list((await self._call_method("Access/ListCredentials", request)).items)
 
     async def revoke(
         self, holder: Literal["token", "user", "node", "master"], name: str
@@ -183,6 +187,27 @@ class SecurityCalls:
                 await self._call_method("Access/Revoke", pb.RevokeRequest(**{str(holder): name}), write=True)
             ).items
         )
+
+    async def revoke_access(
+        self, holder: Literal["token", "user", "node", "master"], name: str, *, force: bool = False
+    ) -> pb.Revocation:
+        """Like `revoke`, but reports all that has ended, and where the revocation is not in effect yet.
+
+        force: refuses a user of an OpenID Connect provider even if the cluster has not seen that name.
+        Raises: NotFound; NotSupported if the master is older than 0.7.0.
+        """
+        request = pb.RevokeRequest(force=force)
+        setattr(request, holder, name)
+        answer: pb.Revocation = await self._call_method("Access/RevokeAccess", request, write=True)
+        return answer
+
+    async def admit_user(self, name: str) -> list[trust.Credential]:
+        """Lets a revoked user of an OpenID Connect provider sign in again, and returns the user's records.
+
+        Raises: NotFound, PreconditionFailed; NotSupported if the master is older than 0.7.0.
+        """
+        request = pb.AdmitUserRequest(name=name)
+        return list((await self._call_method("Access/AdmitUser", request, write=True)).items)
 
     async def _status(self, method: str, request: Any, *, write: bool = False) -> pb.SecurityStatus:
         answer: pb.SecurityStatus = await self._call_method(f"Access/{method}", request, write=write)

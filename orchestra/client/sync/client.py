@@ -198,6 +198,8 @@ class SyncClient(SyncObjectCalls):
     create_user = blocking(Client.create_user)
     list_credentials = blocking(Client.list_credentials)
     revoke = blocking(Client.revoke)
+    revoke_access = blocking(Client.revoke_access)
+    admit_user = blocking(Client.admit_user)
     security_status = blocking(Client.security_status)
     secure = blocking(Client.secure)
     rotate_authority = blocking(Client.rotate_authority)

@@ -12,6 +12,7 @@ def start_access_actors(parts: MasterParts) -> None:
     start = parts.supervisor.start
     gate = parts.backend.gate
     start("credentials", gate.credential_cache.follow)
+    start("provider-users", gate.provider_users.run)
     start("roles", gate.authorizer.run)
     # Ends the streaming calls whose callers have lost their credential or a permission.
     start("streams", gate.run)

@@ -61,6 +61,9 @@ class Claims(NamedTuple):
     node_uid: str = ""
     # The claim `jti`. If it is empty, `sign` generates one.
     id: str = ""
+    # Orchestra's own claim. If a person requested the token, this is a hash of the person's name. Revoking a
+    # provider's user of that name also revokes the token.
+    requester: str = ""
 
 
 def sign(claims: Claims, private_key: bytes) -> str:
@@ -86,6 +89,8 @@ def sign(claims: Claims, private_key: bytes) -> str:
         "kubernetes.io": bound,
         "orchestra.dev/holder": claims.holder,
     }
+    if claims.requester:
+        content["orchestra.dev/requester"] = claims.requester
     # This does not use joserfc, whose checks take longer than the signing: a master signs a token for each
     # pod that starts.
     # Source: RFC 7515 §7.1, RFC 7518 §3.4.
@@ -137,6 +142,7 @@ def verify(token: str, keys: Mapping[str, bytes]) -> Claims:
             node=node.get("name", ""),
             node_uid=node.get("uid", ""),
             id=content.get("jti", ""),
+            requester=content.get("orchestra.dev/requester", ""),
         )
     except (JoseError, ValueError, KeyError, TypeError, AttributeError):
         raise Unauthorized(

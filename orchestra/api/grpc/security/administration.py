@@ -14,16 +14,13 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.security.identity import checked_join
 from orchestra.api.requests.paging import page_of
-from orchestra.base.errors import AlreadyExists, BadRequest, NotFound, Unavailable
+from orchestra.base.errors import AlreadyExists, PreconditionFailed, Unavailable
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
-from orchestra.objects.network.sites import MESH_KEY
 from orchestra.pb import access_v1_pb2 as pb
-from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.identity_v1_pb2 import JoinRequest
-from orchestra.pb.sites_v1_pb2 import StoredMesh
 from orchestra.pb.trust_v1_pb2 import MOVING, OPEN, PREPARING, SECURE, Credential, Keyring, Trust
-from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
+from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.encryption.encrypted_resources import add_resources
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.filters.gate import Gate
@@ -97,61 +94,34 @@ class AccessService:
         # Dashboard sessions and the VPN's records are stored as credentials too, but are not listed.
         stored = self._credential_cache.by_id.values()
         credentials = (each for each in stored if not each.HasField("session") and not each.vpn)
+        if not request.with_provider_users:
+            credentials = (each for each in credentials if each.type != Credential.PROVIDER_USER)
         items, token = page_of([_without_token_hash(each) for each in credentials], request)
         return pb.Credentials(items=items, continue_token=token)
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
+        revocation = await self.RevokeAccess(request, context)
+        if revocation.older_masters:
+            raise PreconditionFailed(
+                f'these masters accept the tokens of "{request.user}" until they are upgraded: '
+                f"{', '.join(revocation.older_masters)}. Then revoke the user again"
+            )
+        return pb.Credentials(items=revocation.credentials)
+
+    async def RevokeAccess(self, request: pb.RevokeRequest, context: Context) -> pb.Revocation:
+        from orchestra.api.grpc.security.revocation import Revoker
+
+        revoker = Revoker(self._gate, self._objects, self._members, self._change_keyring)
+        revocation = await revoker.revoke(request)
+        for credential in revocation.credentials:
+            credential.CopyFrom(_without_token_hash(credential))
+        return revocation
+
+    async def AdmitUser(self, request: pb.AdmitUserRequest, context: Context) -> pb.Credentials:
+        from orchestra.security.access.authn.user_revocation import admit_user
+
         await self._credential_cache.wait_ready()
-        target_type = request.WhichOneof("holder")
-        revoke = self._credentials.revoke
-        if target_type is None:
-            raise BadRequest("the request names no token, user, node or master")
-        name = getattr(request, target_type)
-        if target_type == "master":
-            await self._revoke_master(name)
-            # Revoking a master also revokes every join token of the cluster.
-            revoked = await revoke(lambda each: each.type in JOIN_TOKENS)
-            # The WireGuard key on the same disk would give access to every node and pod.
-            if await self._is_mesh_member(name):
-                revoked += await revoke(lambda each: (each.type, each.name) == (Credential.NODE, name))
-            return pb.Credentials(items=map(_without_token_hash, revoked))
-        if target_type == "token":
-            revoked = await revoke(lambda each: each.type in JOIN_TOKENS and each.id == name)
-        else:
-            types = (Credential.USER, Credential.VPN_CLIENT) if target_type == "user" else (Credential.NODE,)
-            revoked = await revoke(lambda each: each.type in types and each.name == name)
-        if not revoked:
-            listing = "get nodes" if target_type == "node" else f"{target_type} list"
-            raise NotFound(
-                f'{target_type} "{name}" has no credentials to revoke: see `orchestra {listing}`', name=name
-            )
-        return pb.Credentials(items=map(_without_token_hash, revoked))
-
-    async def _is_mesh_member(self, name: str) -> bool:
-        found = await self._objects.guarded_store.get(MESH_KEY)
-        members = () if found is None else StoredMesh.FromString(found.value).members
-        return any(each.member.name == name for each in members)
-
-    async def _revoke_master(self, name: str) -> None:
-        """Removes a master, and replaces the authority and the key for Secrets, which that master knows."""
-        if name == self._keys.name:
-            raise Unavailable(
-                f"master {name} cannot revoke itself: name another one with --server", not_done=True
-            )
-        if self._members is not None and name in self._credential_cache.members():
-            await self._members.remove(api.MemberRequest(member=name))
-        elif name not in (*self._keys.trust.masters, *self._keys.trust.former):
-            raise NotFound(f'master "{name}" not found: see `orchestra member list`', name=name)
-
-        def replace_all(trust: Trust, keyring: Keyring) -> None:
-            if name in trust.masters:
-                del trust.masters[name]
-            trusts.add_authority(trust, keyring, self._credential_cache.now_seconds())
-            # Retires all authorities except the new one: certificates that they signed are then refused.
-            trusts.retire_authorities(trust)
-            trusts.add_secret_key(keyring)
-
-        await self._change_keyring(replace_all)
+        return pb.Credentials(items=await admit_user(self._credential_cache, request.name))
 
     async def _change_keyring(self, change: Callable[[Trust, Keyring], None]) -> None:
         """Applies a change to the Trust record and the keyring, and publishes the keyring to all masters."""

@@ -241,7 +241,11 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "CreateJoinToken": _admin_rule("create", "jointokens"),
         "CreateUser": _admin_rule("create", "users", "name"),
         "ListCredentials": requires_orchestra_right("list", "credentials"),
-        "Revoke": _admin_rule("delete", "credentials", "token", "user", "node", "master"),
+        **dict.fromkeys(
+            ("Revoke", "RevokeAccess"),
+            _admin_rule("delete", "credentials", "token", "user", "node", "master"),
+        ),
+        "AdmitUser": _admin_rule("update", "users", "name"),
         "Status": requires_orchestra_right("get", "security"),
         **dict.fromkeys(
             ("Secure", "RotateAuthority", "RotateSecretKey", "Encrypt"), _admin_rule("update", "security")

@@ -32,6 +32,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import Keyring, SignInSetting, Trust
+from orchestra.security.access.authn.provider_users import ProviderLogin, StampedToken
 from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.oidc import flows, stored
@@ -199,6 +200,7 @@ class SignInService:
                 _check_redirect(attempt.redirect_uri)
                 secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
                 tokens = await flows.exchange_code(provider, attempt.redirect_uri, request.code, secrets)
+            self._gate.provider_users.accept(_login_of(tokens))
         self._gate.audit.record_sign_in(
             f"{_PATH_PREFIX}FinishLogin", CALLER_ADDRESS.get(), tokens.verified.user
         )
@@ -207,8 +209,9 @@ class SignInService:
     async def Refresh(self, request: pb.RefreshRequest) -> pb.LoginTokens:
         provider = await self._login_provider(request.ByteSize())
         with self._logging_failures("Refresh"):
-            refresh_token = await self._decrypt(provider, request.refresh_token)
-            tokens = await flows.refresh(provider, refresh_token)
+            stamped = await self._decrypt(provider, request.refresh_token)
+            tokens = await flows.refresh(provider, stamped.token)
+            self._gate.provider_users.accept_renewal(_login_of(tokens), stamped)
         self._gate.audit.record_sign_in(
             f"{_PATH_PREFIX}Refresh", CALLER_ADDRESS.get(), tokens.verified.user, is_renewal=True
         )
@@ -217,8 +220,8 @@ class SignInService:
     async def Logout(self, request: pb.RefreshRequest) -> pb.LogoutResponse:
         provider = await self._login_provider(request.ByteSize())
         with self._logging_failures("Logout"):
-            refresh_token = await self._decrypt(provider, request.refresh_token)
-            return pb.LogoutResponse(is_revoked=await flows.revoke(provider, refresh_token))
+            stamped = await self._decrypt(provider, request.refresh_token)
+            return pb.LogoutResponse(is_revoked=await flows.revoke(provider, stamped.token))
 
     def _response(self, provider: Provider, tokens: flows.Tokens) -> pb.LoginTokens:
         response = pb.LoginTokens(
@@ -228,20 +231,25 @@ class SignInService:
         )
         keys = self._keys.keyring.secret_keys
         if tokens.refresh_token and keys:
-            sealed = seal(keys[-1], tokens.refresh_token.encode(), _location(provider))
+            stamped = self._gate.provider_users.stamp(_login_of(tokens), tokens.refresh_token)
+            sealed = seal(keys[-1], stamped.encode(), _location(provider))
             numbered = len(keys).to_bytes(_KEY_NUMBER_BYTES) + sealed
             response.refresh_token = base64.urlsafe_b64encode(numbered).decode()
         return response
 
-    async def _decrypt(self, provider: Provider, text: str) -> str:
+    async def _decrypt(self, provider: Provider, text: str) -> StampedToken:
         """Returns the provider's refresh token from one that `_response` has made. Raises: ApiError."""
         await self._keys.wait_ready()
         try:
             numbered = decode_base64url(text)
             key = self._keys.keyring.secret_keys[int.from_bytes(numbered[:_KEY_NUMBER_BYTES]) - 1]
-            return unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)).decode()
+            return StampedToken.decode(unseal(key, numbered[_KEY_NUMBER_BYTES:], _location(provider)))
         except (ValueError, IndexError):
             raise Unauthorized("the refresh token is not from this cluster's current provider") from None
+
+
+def _login_of(tokens: flows.Tokens) -> ProviderLogin:
+    return ProviderLogin.from_claims(tokens.verified.user.name, tokens.verified.claims)
 
 
 def _location(provider: Provider) -> bytes:

@@ -11,7 +11,7 @@ import hmac
 import os
 from collections.abc import Sequence
 from datetime import UTC, datetime
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.contract import Context
@@ -21,6 +21,12 @@ from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.local_callers import LocalCallers
+from orchestra.security.access.authn.provider_users import (
+    ProviderLogin,
+    ProviderUsers,
+    check_not_revoked,
+    check_requester,
+)
 from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
@@ -104,6 +110,11 @@ class Authenticator:
     def _credential_cache(self) -> CredentialCache:
         return self.caches[0]
 
+    @cached_property
+    def provider_users(self) -> ProviderUsers:
+        """Raises: Unavailable before `attach`."""
+        return ProviderUsers(self._credential_cache)
+
     async def identify(self, context: Context, token: str) -> Identity:
         """Authenticates a call. `check_expiry` is a separate step. Raises: Unauthorized, Unavailable."""
         origin = context.origin()
@@ -167,6 +178,7 @@ class Authenticator:
             if provider is None:
                 return self._identify_service_account(token, audiences)
             verified = await provider.verify(token, checks_expiry=False)
+            self.provider_users.accept(ProviderLogin.from_claims(verified.user.name, verified.claims))
             return Identity(
                 verified.user,
                 expires_seconds=verified.expires_seconds,
@@ -184,6 +196,9 @@ class Authenticator:
         # A session that a caller without credentials created in an open cluster has the user UNSECURED.
         if credential.name == UNSECURED.name and self._keys.is_secure:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
+        if credential.HasField("session"):
+            # A master of an earlier release may have begun the session after the revocation.
+            check_not_revoked(self._credential_cache, credential.name)
         return _identity(credential)._replace(audiences=_matching_audiences(API_AUDIENCES, audiences))
 
     def identify_certificate(self, certificate: bytes, signer: bytes) -> Identity:
@@ -251,6 +266,7 @@ class Authenticator:
                 raise UnknownCredential(f'the token has ended with its {cache.kind.singular} "{name}"')
         if claims.holder and claims.holder not in credential_cache.by_id:
             raise UnknownCredential("the token was revoked together with its pod's node")
+        check_requester(credential_cache, claims.requester, claims.issued_seconds)
         return Identity(_account_user(claims), expires_seconds=claims.expires_seconds, audiences=audiences)
 
 

@@ -82,6 +82,8 @@ class CredentialCache:
         # The IDs of the credentials for each node name. There are several only if an administrator has added
         # a node under a name that already had one.
         self.by_node: dict[str, tuple[str, ...]] = {}
+        # The IDs of the records of providers' users who have ever been revoked, by each of their accounts.
+        self.revoked_by_account: dict[str, set[str]] = {}
         # Called when a credential has been removed. The master then authenticates all connected nodes again.
         self.on_removal: Callable[[], None] = lambda: None
         # Called in place of `on_removal` if the credential was a dashboard session. Checking all nodes at
@@ -107,6 +109,7 @@ class CredentialCache:
         self.by_id.clear()
         self.by_key.clear()
         self.by_node.clear()
+        self.revoked_by_account.clear()
         self._apply(result.kvs, result.revision)
         # Credentials may have been removed while no watch was running.
         self.on_removal()
@@ -151,8 +154,8 @@ class CredentialCache:
         if kv.value:
             new = pb.Credential.FromString(kv.value)
             self._set(id_, new)
-            if new.session.provider.next_renewal_seconds:
-                # A renewal changes the session's expiry and groups, which connections have cached.
+            if new.session.provider.next_renewal_seconds or new.provider_user.HasField("revocation"):
+                # Connections have cached a session's expiry and groups, and that an ID token is valid.
                 self.on_session_end()
         elif was_session:
             self.on_session_end()
@@ -165,6 +168,8 @@ class CredentialCache:
             self.by_key.pop(old.public_key, None)
             if others := tuple(each for each in self.by_node.pop(old.name, ()) if each != id_):
                 self.by_node[old.name] = others
+            for account in old.provider_user.accounts:
+                self.revoked_by_account.get(account, set()).discard(id_)
         if new is None:
             return
         self.by_id[id_] = new
@@ -172,6 +177,9 @@ class CredentialCache:
             self.by_key[new.public_key] = new
         if new.type == pb.Credential.NODE:
             self.by_node[new.name] = (*self.by_node.get(new.name, ()), id_)
+        if new.provider_user.HasField("revocation"):
+            for account in new.provider_user.accounts:
+                self.revoked_by_account.setdefault(account, set()).add(id_)
 
     async def catch_up(self) -> int:
         """Waits until the cache has every change so far, and returns the last one's revision.
@@ -389,6 +397,7 @@ class CredentialCache:
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted
+                own.enforces_user_revocation = True
             trust_record.distribute_keys(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)

@@ -16,6 +16,7 @@ from orchestra.base.errors import AlreadyExists, BadRequest, PreconditionFailed,
 from orchestra.objects.copying import copy_of
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
+from orchestra.security.access.authn.provider_users import is_revoked
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
 from orchestra.security.pki.keys import key_id, load_public_key
@@ -108,6 +109,10 @@ class CredentialManager:
     def plan_addition(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
         """Returns the change that adds a credential and removes others, after checking the limit."""
         cache = self._cache
+        if new.type == Credential.USER and is_revoked(cache, new.name):
+            raise PreconditionFailed(
+                f'user "{new.name}" is revoked: run `orchestra user admit {new.name}` first'
+            )
         if new.id in cache.by_id or new.public_key in cache.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
         if len(cache.by_id) - len(removed) >= CREDENTIALS_MAX:

@@ -20,6 +20,7 @@ from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
 from orchestra.security.access.authn.credentials import TTL_SECONDS_MAX, CredentialManager
+from orchestra.security.access.authn.provider_users import is_revoked
 from orchestra.security.access.calls import Caller
 from orchestra.security.access.keyring.store_layout import VPN_GATEWAY_ID
 from orchestra.security.auth.model import AUTHENTICATED, LOCAL_PREFIX, UNSECURED
@@ -103,6 +104,8 @@ class VpnRecords:
         """Returns why the gateway must not accept a client, or ""."""
         if is_expired(client, self._cache.now_seconds()):
             return "it has expired"
+        if is_revoked(self._cache, client.owner):
+            return "its owner is revoked"
         if client.owner == UNSECURED.name and self._cache.keys.is_secure:
             return "it was added without credentials, before the cluster was secured"
         return ""
@@ -171,6 +174,10 @@ class VpnRecords:
         """Copies the owner into a client. It runs within a plan, so no client outlives a revocation."""
         if owner.credential and owner.credential not in self._cache.by_id:
             raise Unauthorized(f'the credentials of "{owner.name}" have been revoked')
+        if is_revoked(self._cache, owner.name):
+            raise PreconditionFailed(
+                f'user "{owner.name}" is revoked: run `orchestra user admit {owner.name}` first'
+            )
         client.owner = owner.name
         client.groups[:] = owner.groups
         client.expires_seconds = owner.expires_seconds

@@ -26,6 +26,7 @@ from orchestra.security.access.authn.authenticator import (
 )
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.impersonation import parse_impersonation
+from orchestra.security.access.authn.provider_users import ProviderUsers
 from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
@@ -163,6 +164,11 @@ class Gate:
         """The cached roles. Raises: Unavailable before `attach`."""
         _, authorizer = self._authenticator.caches
         return authorizer
+
+    @property
+    def provider_users(self) -> ProviderUsers:
+        """The records of the users of OpenID Connect providers. Raises: Unavailable before `attach`."""
+        return self._authenticator.provider_users
 
     async def review_token(self, token: str, audiences: Sequence[str]) -> Identity:
         """Authenticates a token from the body of a request, such as a TokenReview. Raises: Unauthorized.

@@ -151,6 +151,15 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
         trust.authorities[0].retired = True
 
 
+def masters_without_user_revocation(trust: pb.Trust, members: Collection[str]) -> list[str]:
+    """Returns the masters whose release accepts the ID tokens of a revoked user."""
+    return sorted(
+        name
+        for name, master in trust.masters.items()
+        if name in (members or trust.masters) and not master.enforces_user_revocation
+    )
+
+
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:
     """Returns the masters that have not yet applied the stage, the newest keyring or `trust.encrypted`.
 

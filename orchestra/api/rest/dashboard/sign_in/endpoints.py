@@ -35,6 +35,7 @@ from orchestra.objects.browser_sign_in.pages import PAGE_HEADERS, PAGE_TYPE, pag
 from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, SessionKeys, read_session_keys
 from orchestra.objects.kinds import SECRET
 from orchestra.security.access.authn.provider_sessions import ProviderSessions
+from orchestra.security.access.authn.provider_users import ProviderLogin
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.web_context import WebContext
 from orchestra.security.access.oidc import flows
@@ -152,6 +153,9 @@ class SignInEndpoints:
         user = tokens.verified.user
         if AUTHENTICATED not in user.groups:
             raise Unauthorized("the cluster treats this account as anonymous")
+        # A revocation is stored before `keys` are replaced. So it is seen here, or it ends the ticket.
+        await self._gate.catch_up()
+        self._gate.provider_users.accept(ProviderLogin.from_claims(user.name, tokens.verified.claims))
         self._gate.audit.record_sign_in(f"GET /dashboard{CALLBACK_PATH}", navigation.source, user)
         if pending.application is None:
             code = await ProviderSessions(cache).create(user, renewal.encrypt_refresh_token(keys, tokens))
