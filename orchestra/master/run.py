@@ -233,6 +233,7 @@ async def _assemble(
         server.add(services["Identity"], issuer)
         # The leader sends a new pod to its node with a signed ServiceAccount token, to save the node a call.
         server.token_signer = partial(first_token_signer, gate, objects)
+        server.is_node_revoked = lambda node: node not in gate.credential_cache.by_node
         server.add(services["Reviews"], ReviewsService(gate))
 
         def addresses() -> list[str]:

@@ -93,6 +93,8 @@ class ApiServer:
         # A factory for the function that signs a new pod's ServiceAccount token. The hub sends the token to
         # the agent along with the pod, which saves the agent a request. By default, no token is signed.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token
+        # Whether the node of this name has no credential.
+        self.is_node_revoked: Callable[[str], bool] = lambda node: False
         self._agents = AgentsService(
             info.name, leader, leader_changed, self._forwarding, node_ping_timeout_ms
         )
@@ -164,6 +166,7 @@ class ApiServer:
         the informers and the event recorder that the hub uses. The informers should have synced.
         """
         hub.token_signer = partial(self.token_signer, hub.informers)
+        hub.routes.is_revoked = self.is_node_revoked
         self._agents.open(hub)
 
     def stop_agents(self) -> None:

@@ -34,10 +34,17 @@ def notes(holder: str, name: str, revocation: Revocation) -> Iterator[str]:
         yield from _user_notes(name, revocation)
     elif holder == "master":
         yield from _master_notes(revocation)
-    elif holder == "node" and revocation.replaced_session_keys:
+    elif holder == "node":
         yield (
             "If that machine was stolen, replace the Secrets of its pods, and the TLS keys of the Ingresses "
             "and Gateways that its proxy served."
+        )
+    if revocation.vpn_gateway and holder == "user":
+        yield f"The VPN's gateway {revocation.vpn_gateway} accepts these clients until it connects again."
+    elif revocation.vpn_gateway:
+        yield (
+            "That machine has the key of the VPN's gateway, which the clients trust. Choose another with "
+            "`orchestra vpn gateway --node NAME`, and add the clients again."
         )
     if revocation.replaced_session_keys:
         yield _APPLICATION_SESSIONS

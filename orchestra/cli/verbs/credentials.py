@@ -264,7 +264,11 @@ _TOKEN_FLAGS = (
     Flag("ttl", "How long the token is valid. 0 means no expiry.", type="duration", default=86400.0),
     Flag("uses", "How many machines can join with the token. 0 means any number.", type="int"),
     Flag("role", "The role in which machines join.", default="agent", choices=("agent", "master")),
-    Flag("description", "A note on the token's purpose, which `orchestra token list` shows."),
+    Flag(
+        "description",
+        "A note on the token's purpose, which `orchestra token list` shows. With --uses 1, a master's name "
+        "here lets a node take that name.",
+    ),
     _MASTER,
 )
 _USER_FLAGS = (

@@ -1,12 +1,16 @@
 """What the holder of a node's or a master's keys gets, before and after it is shut out."""
 
+import re
+
 import pytest
 
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.base.errors import Forbidden, Unauthorized, Unavailable
+from orchestra.base.errors import Forbidden, NotFound, Unauthorized, Unavailable
 from orchestra.client import Credentials
 from orchestra.control.controllers.plans.ownership import plan_ownership
-from orchestra.objects.kinds import NODE
+from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, read_session_keys
+from orchestra.objects.kinds import NODE, SECRET
+from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.objects.pods.static_pods import HASH
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import etcd_rpc_pb2 as etcd
@@ -15,6 +19,8 @@ from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
+from tests.integration.access.secure_master import secure_master
+from tests.unit.control.edge.ingress.signing_in import dashboard
 from tests.unit.store import samples
 from tests.waiting import until
 
@@ -144,7 +150,7 @@ async def test_revoking_a_node_ends_its_session_its_pods_tokens_and_its_join_tok
     pod = master.client(await master.bearer(await client.create_token("default", "default", pod="own")))
     await pod.whoami()
     call, _ = await session(master, stolen, "n1")
-    assert await master.good("revoke node/n1") == f"node/n1 revoked\ntoken/{token[:8]} revoked\n"
+    assert (await master.good("revoke node/n1")).startswith(f"node/n1 revoked\ntoken/{token[:8]} revoked\n")
     assert await call.code() is Code.UNAUTHENTICATED
     for each in (client, pod):
         with pytest.raises(Unauthorized):
@@ -217,3 +223,62 @@ async def test_a_token_ends_with_its_pod_or_account_and_keeps_to_its_audience(ma
         await master.good(f"delete {ending}")
         with pytest.raises(Unauthorized, match="has ended with its"):
             await master.owner.review_token(token, "vault")
+
+
+async def test_a_join_token_gets_a_masters_name_only_if_it_was_made_for_it(tmp_path):
+    # This master does not trust callers on its machine, so the test's joins are like those from elsewhere.
+    async with secure_master(tmp_path) as master:
+        owner = await master.user("owner", groups=["system:masters"])
+    async with secure_master(tmp_path, "--trust-local=false", "--tls-san=box", owner=owner) as master:
+        labeled = samples.node("labeled")
+        labeled.metadata.labels[CONTROL_PLANE_LABEL] = ""
+        await master.owner.create(labeled)
+        await master.owner.join_master("m2", public_key_of(new_key()))
+        for name in ("m1", "m2", "box", "labeled"):
+            for options in ({}, {"description": name}, {"description": "other", "uses": 1}):
+                with pytest.raises(CallError, match=f"--uses 1 --description {name}`"):
+                    await master.node(name, await join_token(master, **options))
+            token, key = await join_token(master, description=name, uses=1), new_key()
+            await master.node(name, token, key)
+            # The machine that has the name may repeat its call with any token.
+            await master.node(name, await join_token(master), key)
+
+
+async def test_a_join_token_gets_a_masters_name_on_that_masters_machine(master):
+    await master.node("m1", await join_token(master))
+
+
+async def test_revoking_a_machine_replaces_the_session_keys_that_it_knew(master):
+    async def keys():
+        return read_session_keys(await master.owner.get(SECRET, *SESSION_KEYS_KEY))
+
+    await master.good("sign-in enable --issuer https://127.0.0.1:1 --client-id orchestra --force")
+    await master.owner.create(dashboard())
+    first = await until(keys, retry_on=NotFound)
+    await master.owner.create(samples.node("n1"))
+    call, _ = await session(master, await master.node("n1"), "n1")
+    assert "session keys are replaced" in await master.good("revoke node/n1")
+    assert await call.code() is Code.UNAUTHENTICATED
+    second = await keys()
+    assert (second.proxy_key == first.proxy_key, second.master_key == first.master_key) == (False, True)
+    assert "revoked already" in (await master.run("revoke node/n1"))[2]
+    second = await keys()
+    assert "see `orchestra get nodes`" in (await master.run("revoke node/mistyped"))[2]
+    assert await keys() == second
+
+    await master.owner.join_master("m2", public_key_of(new_key()))
+    await master.backend.gate.credential_cache.change_trust(
+        lambda trust, _: trust.masters["m2"].hosts.append("192.0.2.2")
+    )
+    for name, labels in {"m2": {}, "beside": {CONTROL_PLANE_LABEL: ""}, "elsewhere": {}}.items():
+        await master.node(name)
+        node = samples.node(name)
+        node.metadata.labels.update(labels)
+        node.status.addresses.add(type="InternalIP", address="192.0.2.2")
+        await master.owner.create(node)
+        await master.owner.update(node, subresource="status")
+    printed = await master.good("revoke master/m2")
+    assert sorted(re.findall(r"node/(\S+) revoked", printed)) == ["beside", "m2"]
+    assert "change the client secret" in printed
+    third = await keys()
+    assert not {third.proxy_key, third.master_key} & {second.proxy_key, second.master_key}

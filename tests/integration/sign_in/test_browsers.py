@@ -160,6 +160,22 @@ async def test_an_application_admits_only_the_listed_users(site):
         await expect_text(page, "x-orchestra-user: ann@example.com")
 
 
+async def test_a_revoked_user_loses_the_application_and_the_others_keep_it(site):
+    application = site.url("app")
+    async with site.new_page() as guest, site.new_page() as ann:
+        for page, login in ((guest, "guest"), (ann, "ann")):
+            await page.goto(application)
+            await log_in(page, login)
+            await expect_text(page, "The application got")
+        assert "session keys are replaced" in await site.run("user revoke guest@example.org")
+        await site.until_status(guest, application, 302)
+        # The provider still knows both browsers.
+        await guest.goto(application)
+        await expect_text(guest, 'user "guest@example.org" is revoked')
+        await ann.goto(application)
+        await expect_text(ann, "x-orchestra-user: ann@example.com")
+
+
 async def test_while_the_provider_is_down_sessions_last_and_administrators_get_in(site):
     async with site.new_page() as ann, site.new_page() as page:
         await ann.goto(site.url("app"))

@@ -12,7 +12,7 @@ from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
-from orchestra.base.addresses import CLUSTER_TLS_NAME
+from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port, host_port
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.pb import identity_v1_pb2 as pb
@@ -48,7 +48,20 @@ def _public_key(files: IdentityFiles) -> bytes:
         return public_key_of(key)
 
 
-def _join(arguments: JoinArguments) -> None:
+def _join_at_own_master(arguments: JoinArguments, refusal: BlockingCallError) -> None:
+    """Repeats a join over loopback, or raises `refusal`.
+
+    A master's name is only for a caller whom that master finds among the processes of its own machine. It
+    cannot do that for a call that has come through NAT, or has gone to another master.
+    """
+    _, port = host_and_port(arguments.master)
+    try:
+        _join(arguments, address=host_port("127.0.0.1", port))
+    except BlockingCallError:
+        raise refusal from None
+
+
+def _join(arguments: JoinArguments, address: str) -> None:
     files = IdentityFiles(Path(arguments.data_dir))
     tls = None
     metadata = []
@@ -60,7 +73,7 @@ def _join(arguments: JoinArguments) -> None:
         tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME)
         metadata.append((AUTHORIZATION, f"Bearer {join.token}"))
     request = pb.JoinRequest(name=arguments.name, public_key=_public_key(files))
-    channel = BlockingChannel(arguments.master, tls, _TIMEOUTS_SECONDS)
+    channel = BlockingChannel(address, tls, _TIMEOUTS_SECONDS)
     try:
         answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     finally:
@@ -91,7 +104,13 @@ def main() -> JoinExitCode:
     # This subprocess has inherited the tag, and removes it to be able to join without a token.
     tag_as_relay(is_relay=False)
     try:
-        _join(JoinArguments(*json.load(sys.stdin)))
+        arguments = JoinArguments(*json.load(sys.stdin))
+        try:
+            _join(arguments, arguments.master)
+        except BlockingCallError as error:
+            if error.code is not Code.FAILED_PRECONDITION or not arguments.join_string:
+                raise
+            _join_at_own_master(arguments, error)
     except BlockingCallError as error:
         # There is advice only for a TLS failure, which a retry does not fix.
         advice = causes.advice(str(error))

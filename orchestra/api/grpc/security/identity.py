@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequen
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.contract import Context
-from orchestra.api.grpc.security.master_nodes import label_if_on_master
+from orchestra.api.grpc.security.master_nodes import join_refusal, label_if_on_master
 from orchestra.api.requests.tokens import (
     MOUNTED_SECONDS,
     admit_token_request,
@@ -19,7 +19,14 @@ from orchestra.api.requests.tokens import (
     pod_has_audience,
     signed_token,
 )
-from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, NotFound, Unauthorized
+from orchestra.base.errors import (
+    AlreadyExists,
+    BadRequest,
+    Forbidden,
+    NotFound,
+    PreconditionFailed,
+    Unauthorized,
+)
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, Kind, ObjectT
@@ -63,7 +70,7 @@ def checked_join(gate: Gate, name: str, context: Context) -> Iterator[str]:
     try:
         # Unlike other credentials, a join token does not put its caller into the group system:authenticated.
         yield "" if AUTHENTICATED in caller.user.groups else caller.credential
-    except (Unauthorized, AlreadyExists) as error:
+    except (Unauthorized, AlreadyExists, PreconditionFailed) as error:
         gate.log_refusal("Join", context.peer(), error)
         raise
     log.info("a machine has joined", name=name, peer=context.peer(), by=caller.user.name)
@@ -99,10 +106,11 @@ class IdentityService:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
+            refusal = await join_refusal(self._gate, request.name, node, token_id, context)
             # This stores the public key as the node's credential. With a join token, it raises AlreadyExists
             # if the Node exists (`is_taken`) and already has another key.
             await self._credentials.join_node(
-                request.name, request.public_key, token_id, is_taken=node is not None
+                request.name, request.public_key, token_id, is_taken=node is not None, refusal=refusal
             )
         return self._keys.certificate(node_user(request.name).name, request.public_key)
 

@@ -3,17 +3,20 @@
 Workloads that select this label often have wide permissions, and a labeled node may have a master's address
 in its serving certificate. So a node may not set it, and its word about its own address is not enough: it
 must also have a master's name, and connect from a master's address. A Node is labeled only once, so an
-administrator can change or remove the label.
+administrator can change or remove the label. An address can be taken over, so an ordinary join token gives no
+other machine a master's name.
 """
 
 import contextlib
 from collections.abc import Iterable
 
+from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL, CONTROL_PLANE_LABEL_ADDED, is_marked_as_master
 from orchestra.pb import core
+from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.serving_names import canonical, canonical_set, has_masters_name, is_on_master
 from orchestra.store.objects import ObjectStore
@@ -30,6 +33,28 @@ def _recorded_hosts(gate: Gate) -> list[str]:
     """Returns the masters' names, and the hosts in their certificates. An older master records no hosts."""
     masters = gate.keys.trust.masters
     return [*gate.keys.hosts, *masters, *(host for each in masters.values() for host in each.hosts)]
+
+
+async def join_refusal(gate: Gate, name: str, node: core.Node | None, token_id: str, context: Context) -> str:
+    """Returns why a caller may not join under a name that belongs to a master's machine, or "".
+
+    `node` is the existing Node of that name. `token_id` is "" if the caller is an administrator.
+    """
+    cache = gate.credential_cache
+    token = cache.by_id.get(token_id)
+    if token is None or token.type == Credential.MASTER_TOKEN:
+        return ""
+    is_reserved = has_masters_name(name, canonical_set((*_recorded_hosts(gate), *cache.members())))
+    # The machine would inherit the label.
+    is_reserved |= node is not None and is_marked_as_master(node)
+    # `orchestra fleet` makes such a token for each host.
+    is_for_this_name = token.uses_max == 1 and token.name == name
+    if not is_reserved or is_for_this_name or await gate.is_local(context):
+        return ""
+    return (
+        f'the name "{name}" belongs to a master\'s machine: give this one its own --name or, if it is that '
+        f"machine, join with the string of `orchestra token create --uses 1 --description {name}`"
+    )
 
 
 async def hosts_of_masters(gate: Gate, objects: ObjectStore, master_addresses: Iterable[str]) -> set[str]:

@@ -5,23 +5,24 @@ Each step can be repeated, so a command that has failed halfway can be run again
 
 import contextlib
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.browser_sign_in.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.kinds import NODE, SECRET
-from orchestra.objects.network.sites import MESH_KEY
+from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
-from orchestra.pb.sites_v1_pb2 import StoredMesh
 from orchestra.pb.trust_v1_pb2 import Credential, Keyring, Trust
 from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
 from orchestra.security.access.authn.user_revocation import revoke_user
+from orchestra.security.access.authn.vpn_records import VpnRecords
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.auth.serving_names import canonical_set
 from orchestra.store.objects import ObjectStore
 
 
@@ -49,6 +50,7 @@ class Revoker:
     async def revoke(self, request: pb.RevokeRequest) -> pb.Revocation:
         """Returns what has ended. The credentials in the result still have their secrets."""
         await self._cache.wait_ready()
+        await self._gate.catch_up()
         result = pb.Revocation(has_sign_in=self._gate.sign_in.is_configured)
         holder = request.WhichOneof("holder")
         if request.force and holder != "user":
@@ -63,7 +65,22 @@ class Revoker:
             await self._revoke_master(request.master, result)
         else:
             raise BadRequest("the request names no token, user, node or master")
+        unready = {
+            each.metadata.name for each in self._gate.authorizer.cache(NODE).list() if not is_ready(each)
+        }
+        if result.replaced_session_keys:
+            result.unready_nodes[:] = sorted(unready & self._cache.by_node.keys())
+        result.vpn_gateway = self._affected_gateway(result.credentials, unready)
         return result
+
+    def _affected_gateway(self, removed: Collection[Credential], unready: Collection[str]) -> str:
+        """Returns the VPN gateway's node if it is revoked, or cannot learn that clients were removed."""
+        gateway = VpnRecords(self._cache).gateway()
+        if gateway is None:
+            return ""
+        is_revoked = any((each.type, each.name) == (Credential.NODE, gateway.node) for each in removed)
+        has_lost_clients = any(each.type == Credential.VPN_CLIENT for each in removed)
+        return gateway.node if is_revoked or (has_lost_clients and gateway.node in unready) else ""
 
     async def _revoke_token(self, id_: str, result: pb.Revocation) -> None:
         result.credentials.extend(
@@ -86,15 +103,18 @@ class Revoker:
             await self._replace_session_keys(result, with_master_key=False)
 
     async def _revoke_node(self, name: str, result: pb.Revocation) -> None:
-        result.credentials.extend(await self._remove_node(name))
+        result.credentials.extend(await self._remove_nodes({name}))
+        # An earlier attempt may have failed between these two steps.
+        if result.credentials or self._gate.authorizer.cache(NODE).get("", name) is not None:
+            await self._replace_session_keys(result, with_master_key=False)
         if not result.credentials:
-            raise NotFound(
-                f'node "{name}" has no credentials to revoke: see `orchestra get nodes`', name=name
-            )
-        await self._replace_session_keys(result, with_master_key=False)
+            advice = "see `orchestra get nodes`"
+            if result.replaced_session_keys:
+                advice = "it is revoked already. The session keys were replaced again"
+            raise NotFound(f'node "{name}" has no credentials to revoke: {advice}', name=name)
 
-    async def _remove_node(self, name: str) -> list[Credential]:
-        return await self._remove(lambda each: (each.type, each.name) == (Credential.NODE, name))
+    async def _remove_nodes(self, names: Collection[str]) -> list[Credential]:
+        return await self._remove(lambda each: each.type == Credential.NODE and each.name in names)
 
     async def _revoke_master(self, name: str, result: pb.Revocation) -> None:
         """Removes a master, and replaces the authority, the key for Secrets and the session keys."""
@@ -103,6 +123,7 @@ class Revoker:
             raise Unavailable(
                 f"master {name} cannot revoke itself: name another one with --server", not_done=True
             )
+        nodes = self._nodes_of_master(name)
         if self._members is not None and name in self._cache.members():
             await self._members.remove(api.MemberRequest(member=name))
         elif name not in (*keys.trust.masters, *keys.trust.former):
@@ -110,7 +131,7 @@ class Revoker:
 
         def replace_all(trust: Trust, keyring: Keyring) -> None:
             if name in trust.masters:
-                del trust.masters[name]
+                trusts.drop_master(trust, name)
             trusts.add_authority(trust, keyring, self._cache.now_seconds())
             # Retires all authorities except the new one: certificates that they signed are then refused.
             trusts.retire_authorities(trust)
@@ -118,15 +139,22 @@ class Revoker:
 
         await self._change_keyring(replace_all)
         result.credentials.extend(await self._remove(lambda each: each.type in JOIN_TOKENS))
-        # The WireGuard key on the same disk would give access to every node and pod.
-        if await self._is_mesh_member(name):
-            result.credentials.extend(await self._remove_node(name))
+        # A node's credential on the same disk would get the new session keys, and access to the mesh.
+        result.credentials.extend(await self._remove_nodes(nodes))
         await self._replace_session_keys(result, with_master_key=True)
 
-    async def _is_mesh_member(self, name: str) -> bool:
-        found = await self._objects.guarded_store.get(MESH_KEY)
-        members = () if found is None else StoredMesh.FromString(found.value).members
-        return any(each.member.name == name for each in members)
+    def _nodes_of_master(self, name: str) -> set[str]:
+        """Returns the names of the nodes that are on a master's machine, as far as the cluster knows."""
+        hosts = {each: canonical_set(master.hosts) for each, master in self._gate.keys.trust.masters.items()}
+        own_hosts = hosts.pop(name, set()).difference(hosts, *hosts.values())
+        nodes = {name}
+        for node in self._gate.authorizer.cache(NODE).list():
+            node_hosts = canonical_set(
+                (node.metadata.name, *(each.address for each in node.status.addresses))
+            )
+            if is_marked_as_master(node) and node.metadata.name not in hosts and node_hosts & own_hosts:
+                nodes.add(node.metadata.name)
+        return nodes
 
     async def _replace_session_keys(self, result: pb.Revocation, *, with_master_key: bool) -> None:
         """Ends the sessions of all protected applications, and with the master key those of the dashboard."""
@@ -145,7 +173,3 @@ class Revoker:
         with contextlib.suppress(NotFound):
             await self._objects.guarded(guards=()).mutate(SECRET, *SESSION_KEYS_KEY, replace)
             result.replaced_session_keys = True
-        if result.replaced_session_keys:
-            nodes = (await self._objects.list(NODE)).items
-            unready = {each.metadata.name for each in nodes if not is_ready(each)}
-            result.unready_nodes[:] = sorted(unready & self._cache.by_node.keys())

@@ -47,21 +47,28 @@ class RouteFeed:
         self.reports: dict[str, bytes] = {}
         # Called with a node's name when its report has changed.
         self.reported: Callable[[str], None] = lambda node: None
+        # Whether a node has no credential. Its session ends a moment after a revocation, and must not get the
+        # keys that replace those which the node has known.
+        self.is_revoked: Callable[[str], bool] = lambda node: False
 
     def snapshot(self, node: str) -> Mapping[Hashable, bytes]:
         """Returns the updates for a newly connected agent."""
-        return self.entries_for(node) if self.completed.is_set() else _PENDING
+        return self.entries_for(node) if self.completed.is_set() and not self._is_cut_off(node) else _PENDING
+
+    def _is_cut_off(self, node: str) -> bool:
+        session = self._sessions.get(node)
+        return session is not None and session.has_certificate and self.is_revoked(node)
 
     def complete(self) -> None:
         """Marks the model as complete, and sends it to the agents that have connected in the meantime."""
         self.completed.set()
         for session in self._sessions:
-            if session.outbox.has_begun:
+            if session.outbox.has_begun and not self._is_cut_off(session.node):
                 session.outbox.push_all({**self.entries_for(session.node), **_COMPLETE})
 
     def outbox(self, node: str) -> Outbox | None:
         """Returns the outbox for a node's changed entries, or None until the node has been sent the model."""
-        session = self._sessions.get(node)
+        session = None if self._is_cut_off(node) else self._sessions.get(node)
         return session.outbox if session and session.outbox.has_begun and self.completed.is_set() else None
 
     def record_report(self, node: str, report: bytes) -> None:

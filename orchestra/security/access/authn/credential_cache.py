@@ -389,7 +389,9 @@ class CredentialCache:
             # etcd, two masters may have the same name, and would then keep replacing each other's public key.
             if not self._is_registered or keys.name not in trust.masters:
                 trust_record.register_master(trust, keys.name, keys.public_key)
-                trust.masters[keys.name].hosts[:] = sorted(set(keys.hosts))
+                trust.masters[keys.name].hosts[:] = sorted(
+                    {*keys.hosts, trust_record.ENFORCES_USER_REVOCATION}
+                )
             own = trust.masters[keys.name]
             if own.public_key == keys.public_key:
                 # `stage_max` is normally SECURE. It is OPEN if one of this master's ports cannot switch to
@@ -397,7 +399,6 @@ class CredentialCache:
                 own.stage = min(stage, keys.stage_max)
                 own.keyring_version = keyring_version
                 own.encrypted = encrypted
-                own.enforces_user_revocation = True
             trust_record.distribute_keys(trust, keyring, members, self.now_seconds())
 
         await self.change_trust(change)

@@ -121,11 +121,13 @@ class CredentialManager:
             )
         return [new], removed[:_REMOVALS_MAX]
 
-    async def join_node(self, name: str, public_key: bytes, token: str, *, is_taken: bool) -> None:
+    async def join_node(
+        self, name: str, public_key: bytes, token: str, *, is_taken: bool, refusal: str = ""
+    ) -> None:
         """Stores the public key of a joining node as its credential.
 
         `token` is the ID of the join token, or "" if an administrator adds the node. `is_taken` means that a
-        Node with this name exists.
+        Node with this name exists. `refusal` is why the caller may not have the name, even if it is free.
         """
         # This raises BadRequest for a malformed key.
         load_public_key(public_key)
@@ -150,6 +152,8 @@ class CredentialManager:
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
+            if refusal:
+                raise PreconditionFailed(refusal)
             # A join with a token replaces the earlier credentials of this name. If an administrator adds the
             # node, they stay valid.
             replaced = before if token else ()

@@ -33,6 +33,9 @@ SECRET_KEYS_MAX: Final = 1024
 # How many names of removed masters the record keeps in `former`. A removed master still knows the cluster's
 # keys, so an administrator can later "revoke" it by name, which replaces the authority and the Secrets' key.
 _FORMER_MAX: Final = 64
+# A master that refuses revoked users' ID tokens lists this name among its hosts. An earlier release rewrites
+# that list when it starts, as after a failed upgrade, whereas it would keep a field that it does not know.
+ENFORCES_USER_REVOCATION: Final = "user-revocation.invalid"
 
 
 def trusted_authorities(trust: pb.Trust) -> list[pb.Authority]:
@@ -72,8 +75,13 @@ def add_authority(trust: pb.Trust, keyring: pb.Keyring, now_seconds: int, foundi
 def _drop_removed_masters(trust: pb.Trust, members: Collection[str]) -> None:
     """Removes the masters that are no longer members, so that they get no new keys."""
     for name in sorted(set(trust.masters) - set(members or trust.masters)):
-        del trust.masters[name]
-        trust.former.append(name)
+        drop_master(trust, name)
+
+
+def drop_master(trust: pb.Trust, name: str) -> None:
+    """Moves a master to `trust.former`."""
+    del trust.masters[name]
+    trust.former.append(name)
     del trust.former[:-_FORMER_MAX]
 
 
@@ -156,7 +164,7 @@ def masters_without_user_revocation(trust: pb.Trust, members: Collection[str]) -
     return sorted(
         name
         for name, master in trust.masters.items()
-        if name in (members or trust.masters) and not master.enforces_user_revocation
+        if name in (members or trust.masters) and ENFORCES_USER_REVOCATION not in master.hosts
     )
 
 
