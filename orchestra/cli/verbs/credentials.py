@@ -244,7 +244,13 @@ async def _admit_users(session: Session) -> int:
     if not session.arguments:
         raise UsageError("name the user to admit: see `orchestra user list`")
     for name in session.arguments:
-        for record in await session.client.admit_user(name):
+        try:
+            records = await session.client.admit_user(name)
+        except NotSupported:
+            raise OrchestraError(
+                "this master cannot admit users: it runs an earlier release, or the cluster is open"
+            ) from None
+        for record in records:
             session.print_line(f"user/{record.name} admitted")
     for line in admission_notes():
         session.print_line(line)

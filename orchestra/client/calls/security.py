@@ -182,11 +182,9 @@ class SecurityCalls:
         self, holder: Literal["token", "user", "node", "master"], name: str
     ) -> list[trust.Credential]:
         """Revokes and returns the credentials of a join token, user, node or master. Raises: NotFound."""
-        return list(
-            (
-                await self._call_method("Access/Revoke", pb.RevokeRequest(**{str(holder): name}), write=True)
-            ).items
-        )
+        request = pb.RevokeRequest()
+        setattr(request, holder, name)
+        return list((await self._call_method("Access/Revoke", request, write=True)).items)
 
     async def revoke_access(
         self, holder: Literal["token", "user", "node", "master"], name: str, *, force: bool = False

@@ -1,11 +1,13 @@
 """What the holder of a node's or a master's keys gets, before and after it is shut out."""
 
+import asyncio
 import re
 
 import pytest
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.base.errors import Forbidden, NotFound, Unauthorized, Unavailable
+from orchestra.base.versions import REPORTED_VERSION
 from orchestra.client import Credentials
 from orchestra.control.controllers.plans.ownership import plan_ownership
 from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, read_session_keys
@@ -20,7 +22,7 @@ from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
 from tests.integration.access.secure_master import secure_master
-from tests.unit.control.edge.ingress.signing_in import dashboard
+from tests.unit.control.edge.ingress.signing_in import dashboard, protected
 from tests.unit.store import samples
 from tests.waiting import until
 
@@ -255,11 +257,26 @@ async def test_revoking_a_machine_replaces_the_session_keys_that_it_knew(master)
     await master.good("sign-in enable --issuer https://127.0.0.1:1 --client-id orchestra --force")
     await master.owner.create(dashboard())
     first = await until(keys, retry_on=NotFound)
-    await master.owner.create(samples.node("n1"))
-    call, _ = await session(master, await master.node("n1"), "n1")
+    await master.owner.create(protected("photos", "photos.org/ web"))
+    call, _ = await session(
+        master, await master.node("n1"), "n1", node_info={"kubeletVersion": REPORTED_VERSION}
+    )
+    received = bytearray()
+
+    async def receive():
+        while True:
+            message = await call.read()
+            received.extend(message.SerializeToString())
+            if message.HasField("orders"):
+                await call.write(agent.AgentMessage(applied={"sequence": message.orders.sequence}))
+
+    receiving = asyncio.create_task(receive())
+    await until(lambda: first.proxy_key in received)
     assert "session keys are replaced" in await master.good("revoke node/n1")
-    assert await call.code() is Code.UNAUTHENTICATED
+    with pytest.raises(CallError):
+        await receiving
     second = await keys()
+    assert second.proxy_key not in received
     assert (second.proxy_key == first.proxy_key, second.master_key == first.master_key) == (False, True)
     assert "revoked already" in (await master.run("revoke node/n1"))[2]
     second = await keys()

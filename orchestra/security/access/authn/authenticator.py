@@ -112,7 +112,7 @@ class Authenticator:
 
     @cached_property
     def provider_users(self) -> ProviderUsers:
-        """Raises: Unavailable before `attach`."""
+        """The records of the providers' users. Raises: Unavailable before `attach`."""
         return ProviderUsers(self._credential_cache)
 
     async def identify(self, context: Context, token: str) -> Identity:

@@ -5,7 +5,7 @@ refused altogether until an administrator admits the user again. Tokens from bef
 
 Each user who presents a token gets a `Credential` of the type PROVIDER_USER, which authenticates nobody. It
 lets `orchestra user revoke` tell a user's name from a mistyped one. It also has the user's *accounts*, which
-are hashes of the claims `iss` and `sub`: whoever controls an account can often change its email address, and
+are hashes of the claims `iss` and `sub`: the holder of an account can often change its email address, and
 with it the user name.
 """
 
@@ -67,7 +67,7 @@ class StampedToken(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> "StampedToken":
-        """Raises: ValueError."""
+        """Reverses `encode`. Raises: ValueError."""
         token, _, stamp = data.decode().partition("\n")
         return cls(token, int(stamp or 0))
 
@@ -189,7 +189,7 @@ class ProviderUsers:
     def accept_renewal(self, login: ProviderLogin, redeemed: StampedToken) -> None:
         """Like `accept`, for the ID token that a refresh token has yielded."""
         self.accept(login)
-        if redeemed.admitted_seconds < admitted_seconds(self._cache, login):
+        if redeemed.admitted_seconds != admitted_seconds(self._cache, login):
             raise Revoked(f'this sign-in is from before "{login.name}" was revoked')
 
     def stamp(self, login: ProviderLogin, refresh_token: str) -> StampedToken:

@@ -64,12 +64,13 @@ async def admit_user(cache: CredentialCache, name: str) -> list[Credential]:
         raise NotFound(f'no revoked user of a sign-in provider has the name "{name}": {advice}', name=name)
 
     def plan() -> CredentialChange:
+        # Tokens have whole seconds, and those of this second may be from before.
+        admitted_seconds = cache.now_seconds() + 1
         admitted: list[Credential] = [copy_of(each) for each in revoked_records()]
         for record in admitted:
             revocation = record.provider_user.revocation
             revocation.is_in_force = False
-            # Tokens have whole seconds, and those of this second may be from before.
-            revocation.admitted_seconds = max(cache.now_seconds(), revocation.admitted_seconds) + 1
+            revocation.admitted_seconds = admitted_seconds
         return admitted, ()
 
     # A master of an earlier release may have added sessions or VPN clients since the revocation.
