@@ -16,6 +16,7 @@ from orchestra.base.errors import AlreadyExists, BadRequest, PreconditionFailed,
 from orchestra.objects.copying import copy_of
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache, CredentialChange
+from orchestra.security.access.authn.provider_users import is_revoked
 from orchestra.security.auth.model import SUPERUSERS
 from orchestra.security.auth.tokens import TOKEN_RANDOM_BYTES, new_token, token_hash, token_id
 from orchestra.security.pki.keys import key_id, load_public_key
@@ -108,6 +109,10 @@ class CredentialManager:
     def plan_addition(self, new: Credential, removed: Sequence[Credential]) -> CredentialChange:
         """Returns the change that adds a credential and removes others, after checking the limit."""
         cache = self._cache
+        if new.type == Credential.USER and is_revoked(cache, new.name):
+            raise PreconditionFailed(
+                f'user "{new.name}" is revoked: run `orchestra user admit {new.name}` first'
+            )
         if new.id in cache.by_id or new.public_key in cache.by_key:
             raise AlreadyExists("somebody else has this key already: make a new one")
         if len(cache.by_id) - len(removed) >= CREDENTIALS_MAX:
@@ -116,11 +121,13 @@ class CredentialManager:
             )
         return [new], removed[:_REMOVALS_MAX]
 
-    async def join_node(self, name: str, public_key: bytes, token: str, *, is_taken: bool) -> None:
+    async def join_node(
+        self, name: str, public_key: bytes, token: str, *, is_taken: bool, refusal: str = ""
+    ) -> None:
         """Stores the public key of a joining node as its credential.
 
         `token` is the ID of the join token, or "" if an administrator adds the node. `is_taken` means that a
-        Node with this name exists.
+        Node with this name exists. `refusal` is why the caller may not have the name, even if it is free.
         """
         # This raises BadRequest for a malformed key.
         load_public_key(public_key)
@@ -145,6 +152,8 @@ class CredentialManager:
                     f'another machine is node "{name}": give this one its own --name or, if it replaces that '
                     f"one, run `orchestra revoke node/{name}`"
                 )
+            if refusal:
+                raise PreconditionFailed(refusal)
             # A join with a token replaces the earlier credentials of this name. If an administrator adds the
             # node, they stay valid.
             replaced = before if token else ()
