@@ -21,8 +21,8 @@ async def public_settings(gate: Gate) -> HttpResponse:
     provider = await gate.sign_in.default_provider()
     if provider is None:
         raise NotFound("this cluster has no sign-in: see `orchestra sign-in enable`")
-    await import_in_thread("orchestra.security.access.oidc.flows")
-    from orchestra.security.access.oidc.flows import scopes_of
+    await import_in_thread("orchestra.security.access.oidc.steps")
+    from orchestra.security.access.oidc.steps import scopes_of
 
     discovery = None
     # If the provider is down, the answer has the scopes that every provider supports.
@@ -30,5 +30,5 @@ async def public_settings(gate: Gate) -> HttpResponse:
         discovery = await asyncio.wait_for(provider.discovery(), _DISCOVERY_SECONDS)
     settings = provider.settings
     return json_reply(
-        {"issuer": settings.issuer, "clientID": settings.client_id, "scopes": scopes_of(provider, discovery)}
+        {"issuer": settings.issuer, "clientID": settings.client_id, "scopes": scopes_of(settings, discovery)}
     )

@@ -56,7 +56,7 @@ async def sign_in_with_browser(
     async with contextlib.AsyncExitStack() as stack:
         listeners = stack.enter_context(_loopback_listeners(ports))
         port = listeners[0].getsockname()[1]
-        attempt = await client.begin_login(redirect_uri(port))
+        attempt = await client.begin_login(redirect_uri(port), follows_attempts=True)
         receiver = _RedirectReceiver(client, attempt)
         stack.push_async_callback(receiver.close)
         for listener in listeners:
@@ -112,7 +112,7 @@ def redirect_query(request_head: bytes, state: str) -> dict[str, str] | None:
 
 
 class _RedirectReceiver:
-    """Serves the loopback port. `tokens` gets the outcome of the first redirect that has the right state."""
+    """Serves the loopback port. `tokens` gets the outcome of the last attempt's first redirect."""
 
     def __init__(self, client: Client, attempt: LoginAttempt) -> None:
         self._client = client
@@ -143,20 +143,28 @@ class _RedirectReceiver:
             writer.write(_page("404 Not Found", "This is not the page that `orchestra login` waits for."))
             return
         self._has_redirect = True
+        has_invalid_scope = query.get("error") == "invalid_scope"
         try:
-            if "code" not in query:
+            if "code" not in query and not has_invalid_scope:
                 why = query.get("error_description") or query.get("error") or "it has sent no code"
                 raise OrchestraError(f"the provider has not signed you in: {why:.500}")
-            tokens = await self._client.finish_login(self._attempt, query["code"])
+            tokens = await self._client.finish_login(
+                self._attempt, query.get("code", ""), has_invalid_scope=has_invalid_scope
+            )
         except OrchestraError as error:
             writer.write(_page("403 Forbidden", f"Signing in has failed: {error}"))
             self.tokens.set_exception(error)
+            return
+        if tokens.HasField("next_attempt"):
+            self._attempt = tokens.next_attempt
+            self._has_redirect = False
+            writer.write(_page("302 Found", "Signing in continues.", f"Location: {self._attempt.url}"))
         else:
             writer.write(_page("200 OK", f"You are signed in as {tokens.user.name}. You can close this tab."))
             self.tokens.set_result(tokens)
 
 
-def _page(status: str, text: str) -> bytes:
+def _page(status: str, text: str, *further_headers: str) -> bytes:
     body = f"{text}\n".encode(errors="replace")
     headers = (
         f"HTTP/1.1 {status}",
@@ -165,5 +173,6 @@ def _page(status: str, text: str) -> bytes:
         "Cache-Control: no-store",
         "Connection: close",
         f"Content-Length: {len(body)}",
+        *further_headers,
     )
     return "\r\n".join((*headers, "", "")).encode() + body

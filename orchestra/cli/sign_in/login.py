@@ -39,6 +39,7 @@ from orchestra.security.auth.model import AUTHENTICATED
 _REGISTRY_ADVICE: Final = "`orchestra create secret docker-registry` stores the credentials of a registry"
 # The deadline of a call in which a master waits for the provider.
 _CALL_SECONDS: Final = 30
+_GROUPS_SHOWN: Final = 10
 
 
 def login_client(server: str, authorities: bytes) -> Client:
@@ -172,7 +173,9 @@ def _save(session: Session, server: str, authorities: bytes, tokens: LoginTokens
     context = Context(server, namespace, authorities, login_file=path)
     save_config(config._replace(current=name, contexts={**config.contexts, name: context}))
     groups = [group for group in tokens.user.groups if group != AUTHENTICATED]
-    in_groups = f", in the groups {', '.join(groups)}" if groups else ""
+    in_groups = f", in the groups {', '.join(groups[:_GROUPS_SHOWN])}" if groups else ""
+    if len(groups) > _GROUPS_SHOWN:
+        in_groups += f" and {len(groups) - _GROUPS_SHOWN} more"
     signed_in = f'Signed in as "{tokens.user.name}"{in_groups}.'
     session.print_line("".join(char if char.isprintable() else "?" for char in signed_in))
     session.print_line(f'Context "{name}" is in use.')
@@ -185,6 +188,9 @@ def _save(session: Session, server: str, authorities: bytes, tokens: LoginTokens
     if not tokens.refresh_token:
         minutes = max(tokens.expires_in_seconds // 60, 1)
         session.warn(f"The provider has sent no refresh token, so this sign-in lasts only {minutes} min.")
+        session.warn(
+            "An administrator can allow the cluster's client refresh tokens and the scope offline_access."
+        )
 
 
 async def _logout(session: Session) -> int:

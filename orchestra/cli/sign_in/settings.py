@@ -54,6 +54,7 @@ async def _enable(session: Session) -> int:
         groups_prefix=options.groups_prefix,
         required_claims=required_claims(options.required_claim),
         scopes=options.scopes,
+        allows_unverified_email=options.allow_unverified_email,
     )
     secret = _read_secret(options.client_secret_file) if options.client_secret_file else ""
     status = await session.client.enable_sign_in(setting, secret, force=options.force)
@@ -162,6 +163,12 @@ _ENABLE_FLAGS = (
         "username-prefix",
         'A prefix for user names, or "-" for none (default: none for the claim email, and otherwise the '
         'issuer URL and "#").',
+    ),
+    Flag(
+        "allow-unverified-email",
+        "Accept the claim email as a user's name although email_verified is false, as Authentik and Pocket "
+        "ID send it. Use this only if users cannot change their own address at the provider.",
+        type="bool",
     ),
     Flag("groups-claim", 'The token claim with the user\'s groups, or "" for none.', default="groups"),
     Flag("groups-prefix", "A prefix for group names."),

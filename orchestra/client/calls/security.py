@@ -265,15 +265,23 @@ class SecurityCalls:
         )
         return answer
 
-    async def begin_login(self, redirect_uri: str = "") -> pb.LoginAttempt:
-        """Begins the code flow with a loopback `redirect_uri`, or without one the device flow."""
-        request = pb.BeginLoginRequest(redirect_uri=redirect_uri)
+    async def begin_login(self, redirect_uri: str = "", *, follows_attempts: bool = False) -> pb.LoginAttempt:
+        """Begins the code flow with a loopback `redirect_uri`, or without one the device flow.
+
+        With `follows_attempts`, `finish_login` may return a `next_attempt` for the browser instead of tokens.
+        """
+        request = pb.BeginLoginRequest(redirect_uri=redirect_uri, follows_attempts=follows_attempts)
         answer: pb.LoginAttempt = await self._call_method("SignIn/BeginLogin", request, write=True)
         return answer
 
-    async def finish_login(self, attempt: pb.LoginAttempt, code: str = "") -> pb.LoginTokens:
-        """Returns the tokens of an attempt. They are empty while a device flow waits for its user."""
-        request = pb.FinishLoginRequest(attempt=attempt, code=code)
+    async def finish_login(
+        self, attempt: pb.LoginAttempt, code: str = "", *, has_invalid_scope: bool = False
+    ) -> pb.LoginTokens:
+        """Returns the tokens of an attempt. They are empty while a device flow waits for its user.
+
+        If the provider has redirected with the error invalid_scope, the result is a `next_attempt`.
+        """
+        request = pb.FinishLoginRequest(attempt=attempt, code=code, has_invalid_scope=has_invalid_scope)
         answer: pb.LoginTokens = await self._call_method("SignIn/FinishLogin", request, write=True)
         return answer
 

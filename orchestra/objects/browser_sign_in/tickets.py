@@ -21,6 +21,7 @@ IDENTITY is `SECONDS|USER|,GROUP,GROUP,` in unpadded base64url, where SECONDS is
 import base64
 import hashlib
 import hmac
+import itertools
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import quote
@@ -84,16 +85,21 @@ def parse_request(key: bytes, query: Mapping[str, str]) -> SignInRequest:
     return SignInRequest(authority, challenge, target)
 
 
+def fitting_groups(user: str, groups: Sequence[str]) -> list[str]:
+    """Returns the first of the groups, as many as fit into an identity with this user."""
+    # Base64 has 4 characters for 3. The time and the separators need fewer than 16.
+    room = _IDENTITY_CHARS_MAX * 3 // 4 - 16 - len(escape_name(user))
+    sizes = itertools.accumulate(len(escape_name(group)) + 1 for group in groups)
+    return [group for group, size in zip(groups, sizes, strict=True) if size <= room]
+
+
 def ticket_url(key: bytes, request: SignInRequest, user: str, groups: Sequence[str], now_seconds: int) -> str:
     """Returns the URL at which the proxy redeems a user's ticket. Raises: BadRequest."""
     listed_groups = "".join(f"{escape_name(group)}," for group in groups if group)
     text = f"{now_seconds}|{escape_name(user)}|,{listed_groups}"
     identity = base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
     if len(identity) > _IDENTITY_CHARS_MAX:
-        raise BadRequest(
-            f"the names of your {len(groups)} groups do not fit into a cookie: an administrator has to make "
-            "the provider send fewer groups"
-        )
+        raise BadRequest("your user name and your groups do not fit into a cookie")
     signature = _signature(key, TICKET, request.authority, request.challenge, identity)
     separator = "&" if "?" in request.target else "?"
     return f"https://{request.authority}{request.target}{separator}{TICKET_PARAMETER}={identity}.{signature}"

@@ -6,6 +6,7 @@ import pytest
 
 from orchestra.base.errors import Unauthorized
 from orchestra.security.access.oidc import flows
+from orchestra.security.access.oidc.steps import Step
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.identity_provider import CLIENT_ID
 
@@ -31,7 +32,7 @@ async def test_a_code_gives_a_user_once_and_only_to_its_own_attempt(tmp_path, pr
             assert query["state"] == attempt.state
             return query["code"]
 
-        attempt = flows.new_attempt()
+        attempt = flows.new_attempt(Step.WITH_CONSENT)
         code = await code_for(attempt)
         tokens = await flows.exchange_code(own, CALLBACK, code, attempt)
         assert tokens.verified.user[:2] == ("bob@example.com", ("developers", "system:authenticated"))
@@ -42,6 +43,8 @@ async def test_a_code_gives_a_user_once_and_only_to_its_own_attempt(tmp_path, pr
         with pytest.raises(Unauthorized, match="invalid_grant"):
             await flows.exchange_code(own, CALLBACK, code, attempt)
         with pytest.raises(Unauthorized, match="invalid_grant"):
-            await flows.exchange_code(own, CALLBACK, await code_for(attempt), flows.new_attempt())
+            await flows.exchange_code(
+                own, CALLBACK, await code_for(attempt), flows.new_attempt(Step.WITH_CONSENT)
+            )
         with pytest.raises(Unauthorized, match="another attempt"):
             await flows.exchange_code(own, CALLBACK, await code_for(attempt), attempt._replace(nonce="other"))

@@ -15,8 +15,8 @@ from orchestra.objects.cel import CostBudget, OutOfBudget
 from orchestra.security.access.oidc import signatures
 from orchestra.security.access.oidc.claims import ClaimMapper
 from orchestra.security.access.oidc.configuration import with_file_content
+from orchestra.security.access.oidc.discovery import parse_discovery
 from orchestra.security.access.oidc.fetching import ProviderError, json_object
-from orchestra.security.access.oidc.provider import parse_discovery
 from orchestra.security.access.oidc.settings import ALGORITHMS, AuthenticationSettings
 
 _FILE = b"""

@@ -40,8 +40,8 @@ log = get_logger("rpc")
 _IDLE_SECONDS: Final = 120
 # The request line may be long, because its query can hold the command of `kubectl exec`, or a label selector.
 _LINE_BYTES_MAX: Final = 256 << 10
-# The longest header field.
-_FIELD_BYTES_MAX: Final = 32 << 10
+# The longest header field, which may be an ID token with many groups.
+_FIELD_BYTES_MAX: Final = 128 << 10
 # The size of a read from a connection that has switched to another protocol.
 _CHUNK_BYTES: Final = 1 << 18
 # How long closing a WebSocket waits for the client's Close frame.

@@ -34,10 +34,12 @@ from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb.trust_v1_pb2 import Keyring, SignInSetting, Trust
 from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.filters.gate import Gate
-from orchestra.security.access.oidc import flows, stored
+from orchestra.security.access.oidc import flows, steps, stored
+from orchestra.security.access.oidc.client import ClientRefused, GrantRefused, check_client
 from orchestra.security.access.oidc.fetching import ProviderError, count_sign_in_request
-from orchestra.security.access.oidc.provider import Provider
+from orchestra.security.access.oidc.provider import NO_SIGNING_KEY, Provider
 from orchestra.security.access.oidc.settings import ClaimSource, ProviderSettings
+from orchestra.security.access.oidc.steps import Step
 from orchestra.security.access.oidc.validation import validate_provider
 from orchestra.security.auth.limits import CallerLimits, CallerUsage
 from orchestra.security.pki.encryption import seal, unseal
@@ -167,20 +169,17 @@ class SignInService:
                 issuer=issuer,
                 url=device.verification_uri,
                 device_code=device.device_code,
+                code_verifier=device.code_verifier,
                 user_code=device.user_code,
                 expires_in_seconds=device.expires_in_seconds,
                 interval_seconds=device.interval_seconds,
             )
         _check_redirect(request.redirect_uri)
-        attempt = flows.new_attempt()
-        return pb.LoginAttempt(
-            issuer=issuer,
-            url=await flows.authorization_url(provider, request.redirect_uri, attempt),
-            redirect_uri=request.redirect_uri,
-            state=attempt.state,
-            nonce=attempt.nonce,
-            code_verifier=attempt.code_verifier,
-        )
+        # A client that visits the provider only once has to ask for all that a refresh token may need.
+        step = Step.WITH_CONSENT
+        if request.follows_attempts:
+            step = steps.first_login_step(provider.settings, await provider.discovery())
+        return await _code_attempt(provider, request.redirect_uri, step)
 
     async def FinishLogin(self, request: pb.FinishLoginRequest) -> pb.LoginTokens:
         provider = await self._login_provider(request.ByteSize())
@@ -190,15 +189,17 @@ class SignInService:
                 raise Unauthorized("the cluster's provider has changed")
             if attempt.device_code:
                 try:
-                    tokens = await flows.poll_device(provider, attempt.device_code)
-                except flows.GrantRefused as refusal:
+                    tokens = await flows.poll_device(provider, attempt.device_code, attempt.code_verifier)
+                except GrantRefused as refusal:
                     if refusal.code not in ("authorization_pending", "slow_down"):
                         raise
                     return pb.LoginTokens(slow_down=refusal.code == "slow_down")
             else:
-                _check_redirect(attempt.redirect_uri)
-                secrets = flows.Attempt(attempt.state, attempt.nonce, attempt.code_verifier)
-                tokens = await flows.exchange_code(provider, attempt.redirect_uri, request.code, secrets)
+                outcome = await _finish_code_attempt(provider, request)
+                if isinstance(outcome, Step):
+                    following = await _code_attempt(provider, attempt.redirect_uri, outcome)
+                    return pb.LoginTokens(next_attempt=following)
+                tokens = outcome
         self._gate.audit.record_sign_in(
             f"{_PATH_PREFIX}FinishLogin", CALLER_ADDRESS.get(), tokens.verified.user
         )
@@ -244,6 +245,36 @@ class SignInService:
             raise Unauthorized("the refresh token is not from this cluster's current provider") from None
 
 
+async def _code_attempt(provider: Provider, redirect_uri: str, step: Step) -> pb.LoginAttempt:
+    attempt = flows.new_attempt(step)
+    return pb.LoginAttempt(
+        issuer=provider.settings.issuer,
+        url=await flows.authorization_url(provider, redirect_uri, attempt),
+        redirect_uri=redirect_uri,
+        state=attempt.state,
+        nonce=attempt.nonce,
+        code_verifier=attempt.code_verifier,
+    )
+
+
+async def _finish_code_attempt(provider: Provider, request: pb.FinishLoginRequest) -> flows.Tokens | Step:
+    """Returns the tokens, or the step with which the browser has to visit the provider again."""
+    redirect_uri = request.attempt.redirect_uri
+    _check_redirect(redirect_uri)
+    attempt = flows.Attempt(request.attempt.state, request.attempt.nonce, request.attempt.code_verifier)
+    discovery = await provider.discovery()
+    if request.has_invalid_scope:
+        step = steps.step_after_invalid_scope(provider.settings, discovery, "api", attempt.step)
+        if step is None:
+            raise GrantRefused("invalid_scope", "")
+        return step
+    if Step.BEGINS_SESSION in attempt.step:
+        return Step.USUAL
+    tokens = await flows.exchange_code(provider, redirect_uri, request.code, attempt)
+    step = steps.step_without_refresh_token(provider.settings, discovery, "api", attempt.step)
+    return tokens if tokens.refresh_token or step is None else step
+
+
 def _location(provider: Provider) -> bytes:
     """Returns the associated data of a refresh token's encryption."""
     return f"refresh token {provider.settings.issuer}".encode()
@@ -277,12 +308,15 @@ def _source_text(source: ClaimSource) -> str:
 
 
 def _described(settings: ProviderSettings) -> pb.SignInStatus.Provider:
+    username = _source_text(settings.username)
+    if settings.allows_unverified_email and settings.username.claim == "email":
+        username += ", even if it is not verified"
     return pb.SignInStatus.Provider(
         issuer=settings.issuer,
         client_id=settings.client_id,
         source=settings.source,
         has_client_secret=bool(settings.client_secret),
-        username=_source_text(settings.username),
+        username=username,
         groups=_source_text(settings.groups),
         scopes=settings.scopes,
     )
@@ -295,16 +329,16 @@ async def _checked(provider: Provider, *, checks_client: bool) -> pb.SignInStatu
         async with asyncio.timeout(_CHECK_SECONDS):
             discovery = await provider.check()
             described.is_reachable = True
-            described.scopes[:] = flows.scopes_of(provider, discovery)
+            described.scopes[:] = steps.scopes_of(provider.settings, discovery)
             described.has_device_flow = bool(discovery.device_authorization_endpoint)
             if not provider.has_keys:
-                raise ProviderError(f"{discovery.jwks_uri:.300} has no RSA or elliptic-curve key")
+                raise ProviderError(f"{discovery.jwks_uri:.300} {NO_SIGNING_KEY}")
             # A provider without a token endpoint, such as that of a CI system, only issues tokens.
             if checks_client and discovery.token_endpoint:
-                await flows.check_client(provider)
+                await check_client(provider)
     except TimeoutError:
         described.problem = f"{provider.settings.issuer} did not answer within {_CHECK_SECONDS:.0f} s"
-    except flows.GrantRefused as refusal:
+    except ClientRefused as refusal:
         secret = "its secret" if provider.settings.client_secret else "it without a client secret"
         described.problem = (
             f"the provider does not know the client, or does not accept {secret}: {refusal.detail}"

@@ -91,8 +91,9 @@ class SignIn:
         if not providers:
             return None
         from orchestra.security.access.oidc.signatures import parse_token
+        from orchestra.security.access.oidc.user_info import id_token_of
 
-        parsed = parse_token(token)
+        parsed = parse_token(id_token_of(token))
         return next((each for each in providers if parsed and each.settings.issuer == parsed.issuer), None)
 
     async def new_provider(self, settings: "ProviderSettings") -> "Provider":
@@ -102,7 +103,16 @@ class SignIn:
         await import_in_thread("orchestra.security.access.oidc.provider")
         from orchestra.security.access.oidc.provider import Provider
 
-        return await asyncio.to_thread(Provider, settings, self.transport, self.clock, self._on_change)
+        return await asyncio.to_thread(
+            Provider, settings, self.transport, self.clock, self._on_change, self._token_keys
+        )
+
+    def _token_keys(self) -> list[bytes]:
+        """Returns the keys of ServiceAccounts' tokens, the newest last. Revoking a master retires them."""
+        keys = self._keys.keyring.token_keys
+        return [
+            keys[each.id] for each in self._keys.trust.authorities if each.id in keys and not each.retired
+        ]
 
     async def _build(self) -> None:
         """Brings `_providers` up to date. One with unchanged settings is kept, with its cached keys."""

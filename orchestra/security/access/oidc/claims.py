@@ -11,7 +11,7 @@ from orchestra.objects import cel
 from orchestra.objects.cel.schema_types import unescape
 from orchestra.objects.cel.values import MapView
 from orchestra.security.access.oidc.fetching import Json, text_in, valid_text
-from orchestra.security.access.oidc.settings import ClaimSource, ProviderSettings, Rule
+from orchestra.security.access.oidc.settings import STORED_SOURCE, ClaimSource, ProviderSettings, Rule
 from orchestra.security.auth import model
 from orchestra.security.auth.model import ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User
 
@@ -148,12 +148,27 @@ class _Mapping:
 
     def _username(self) -> str:
         source = self._settings.username
+        is_stored = self._settings.source == STORED_SOURCE
+        if is_stored and source.claim not in self._claims:
+            raise Unauthorized(
+                f'it has no claim "{source.claim}". An administrator has to fill that in at the provider, or '
+                "choose another claim with `orchestra sign-in enable --username-claim`"
+            )
         name = self._text(source, "user name")
         if not name:
             raise Unauthorized("its user name is empty")
         # A provider that does not send the claim is trusted to have verified the address.
-        if source.claim == "email" and self._claims.get("email_verified", True) is not True:
-            raise Unauthorized(f"the provider has not verified the email address {name!r:.200}")
+        is_unverified = source.claim == "email" and self._claims.get("email_verified", True) is not True
+        if is_unverified and not self._settings.allows_unverified_email:
+            remedy = (
+                "add --allow-unverified-email to `orchestra sign-in enable`"
+                if is_stored
+                else "choose another claim with --oidc-username-claim or in --authentication-config"
+            )
+            raise Unauthorized(
+                f"the provider has not verified the email address {name!r:.200} (its claim email_verified is "
+                f"not true). An administrator can mark it as verified at the provider, or {remedy}"
+            )
         return (source.prefix or "") + name
 
     def _groups(self) -> tuple[str, ...]:

@@ -41,6 +41,10 @@ class ProviderError(Unavailable):
     """The provider cannot be reached, or its response is unusable."""
 
 
+class AccessDenied(ProviderError):
+    """A URL needs credentials that the request did not have."""
+
+
 def count_sign_in_request(usage: CallerUsage, where: str) -> None:
     """Counts a request against the rate limit named `where`, such as "from HOST". Raises: TooManyRequests."""
     try:
@@ -66,7 +70,7 @@ class Fetcher:
     async def send(
         self, purpose: Purpose, url: str, headers: Headers, body: bytes = b""
     ) -> ExtensionResponse:
-        """Sends a GET for a "fetch", and otherwise a POST. Returns the response with any status.
+        """Sends a POST if there is a body, and otherwise a GET. Returns the response with any status.
 
         Raises: ProviderError; TooManyRequests for a "sign-in".
         """
@@ -81,7 +85,7 @@ class Fetcher:
             async with asyncio.timeout(REQUEST_SECONDS), self._slots[purpose]:
                 return await self._transport.send(
                     server,
-                    "GET" if purpose == "fetch" else "POST",
+                    "POST" if body else "GET",
                     quote(target, safe="/%:@!$&'()*+,;=?"),
                     headers,
                     body,
@@ -107,7 +111,8 @@ class Fetcher:
                 return response.body
             redirect = dict(response.headers).get("location", "")
             if response.status not in _REDIRECT_STATUSES or not redirect:
-                raise ProviderError(f"{location:.300} answered with status {response.status}")
+                error = AccessDenied if response.status in (401, 403) else ProviderError
+                raise error(f"{location:.300} answered with status {response.status}")
             try:
                 location = urljoin(location, redirect)
             except ValueError:

@@ -3,12 +3,14 @@
 A master runs these for a browser, and for `orchestra login`, so that the client secret never leaves the
 masters. The functions keep no state, so each step may run on another master.
 
-    attempt = new_attempt()
+    attempt = new_attempt(Step.USUAL)
     url = await authorization_url(provider, redirect_uri, attempt)
     # The browser visits `url`, and returns to `redirect_uri` with `code` and `state`.
     # The caller must compare that `state` with `attempt.state`.
     tokens = await exchange_code(provider, redirect_uri, code, attempt)
     tokens = await refresh(provider, tokens.refresh_token)
+
+`steps.py` decides whether an error or a missing refresh token leads to another attempt.
 
 Every coroutine raises ProviderError (an Unavailable) if the provider cannot be reached, and Unauthorized if
 the provider refuses the request or the cluster refuses the resulting token. Anyone can begin a sign-in, so
@@ -19,34 +21,34 @@ Source: RFC 6749 (OAuth), RFC 7636 (PKCE), RFC 8628 (device flow), RFC 7009 (rev
 
 import base64
 import hashlib
+import re
 import secrets
 from typing import Final, NamedTuple
-from urllib.parse import quote_plus, urlencode
+from urllib.parse import urlencode
 
 from orchestra.base.errors import ApiError, Unauthorized, Unavailable
-from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, json_object, text_in
-from orchestra.security.access.oidc.provider import Discovery, Provider, VerifiedToken
+from orchestra.base.log import get_logger
+from orchestra.security.access.oidc import steps, user_info
+from orchestra.security.access.oidc.client import ClientRefused, GrantRefused, post
+from orchestra.security.access.oidc.discovery import Product
+from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, text_in
+from orchestra.security.access.oidc.provider import Provider, VerifiedToken
+from orchestra.security.access.oidc.signatures import parse_token
+from orchestra.security.access.oidc.steps import Step, Target
 
-# The scopes that are requested by default, if the provider lists them as supported.
-_USUAL_SCOPES: Final = ("email", "profile", "groups", "offline_access")
+log = get_logger("access")
+
 _DEVICE_GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
-# The meaning of the standard OAuth errors that a user can act on. Source: RFC 6749 §5.2, RFC 8628 §3.5.
+# The meaning of the OAuth errors that a user can act on. Source: RFC 6749 §5.2, RFC 8628 §3.5.
 _EXPLANATIONS: Final = {
     "access_denied": "the provider has refused access",
     "expired_token": "the code was not confirmed in time",
     "invalid_grant": "the provider has refused an expired or revoked sign-in",
+    "invalid_scope": "the provider does not allow the scopes that `orchestra sign-in status` lists",
+    # This one is Keycloak's own.
+    "not_allowed": "the provider has refused the request, perhaps because you lack the role offline_access",
+    "unauthorized_client": "the provider does not allow the cluster's client this way of signing in",
 }
-
-
-class GrantRefused(Unauthorized):
-    """The provider has answered with an OAuth error. `code` is that error, such as "invalid_grant"."""
-
-    def __init__(self, code: str, description: str) -> None:
-        detail = f"{code} ({description})" if description else code
-        self.code = code
-        # The error with its description, for messages.
-        self.detail = "".join(char for char in detail[:500] if char.isprintable())
-        super().__init__(f"the provider has refused the request: {self.detail}")
 
 
 def public_error(error: ApiError, master: str) -> ApiError:
@@ -55,6 +57,8 @@ def public_error(error: ApiError, master: str) -> ApiError:
     The master with the name `master` must log the original error.
     """
     where = f"An administrator finds the details in the log of master {master}"
+    if isinstance(error, ClientRefused):
+        return Unauthorized(f"the provider does not accept the cluster's client ID or secret. {where}")
     if isinstance(error, GrantRefused):
         reason = _EXPLANATIONS.get(error.code, "the provider has refused the request")
         return Unauthorized(f"{reason}. {where}")
@@ -68,16 +72,22 @@ class Attempt(NamedTuple):
 
     # Ties the provider's redirect to the browser that has begun the attempt.
     state: str
-    # Ties the ID token to the attempt.
+    # Ties the ID token to the attempt. It ends with the attempt's step, which so travels wherever it does.
     nonce: str
     # The secret of PKCE, without which the code is useless. It must not appear in a URL.
     code_verifier: str
+
+    @property
+    def step(self) -> Step:
+        """The step for which `new_attempt` has made this. Masters of release 0.6.0 always ask for consent."""
+        found = re.search(r"\.([0-9]{1,2})$", self.nonce)
+        return Step(int(found[1]) & (~Step.USUAL).value) if found else Step.WITH_CONSENT
 
 
 class Tokens(NamedTuple):
     """The result of signing in."""
 
-    # A bearer token for the cluster's API.
+    # A bearer token for the cluster's API: the ID token, with any appended claims.
     id_token: str
     # For `refresh`, or "" if the provider has issued none.
     refresh_token: str
@@ -88,8 +98,9 @@ class Tokens(NamedTuple):
 class DeviceAuthorization(NamedTuple):
     """A device flow that waits for its user to enter `user_code` at `verification_uri`."""
 
-    # The secret for `poll_device`.
+    # The secrets for `poll_device`. The verifier is "" without PKCE.
     device_code: str
+    code_verifier: str
     user_code: str
     verification_uri: str
     # How long the codes are valid, and the least time between two polls.
@@ -97,55 +108,26 @@ class DeviceAuthorization(NamedTuple):
     interval_seconds: int
 
 
-def new_attempt() -> Attempt:
-    return Attempt(secrets.token_urlsafe(24), secrets.token_urlsafe(24), secrets.token_urlsafe(48))
-
-
-def scopes_of(provider: Provider, discovery: Discovery | None) -> tuple[str, ...]:
-    """Returns the configured scopes, or else the usual ones that the provider supports."""
-    listed = discovery.scopes_supported if discovery else ()
-    supported = listed or ("email", "profile")
-    scopes = provider.settings.scopes or [scope for scope in _USUAL_SCOPES if scope in supported]
-    return tuple(dict.fromkeys(("openid", *scopes)))
+def new_attempt(step: Step) -> Attempt:
+    nonce = f"{secrets.token_urlsafe(24)}.{step.value}"
+    return Attempt(secrets.token_urlsafe(24), nonce, secrets.token_urlsafe(48))
 
 
 async def authorization_url(
-    provider: Provider,
-    redirect_uri: str,
-    attempt: Attempt,
-    *,
-    wants_refresh_token: bool = True,
-    prompt: str = "",
+    provider: Provider, redirect_uri: str, attempt: Attempt, target: Target = "api"
 ) -> str:
-    """Returns the URL of the provider's sign-in page.
-
-    Asking for a refresh token makes many providers show a consent page at each sign-in. `prompt` is OpenID
-    Connect's parameter: with "login", the provider asks again who the user is.
-    """
+    """Returns the URL of the provider's sign-in page."""
     discovery = await provider.discovery()
     endpoint = _required(discovery.authorization_endpoint, "authorization_endpoint")
-    scopes = [
-        each for each in scopes_of(provider, discovery) if wants_refresh_token or each != "offline_access"
-    ]
-    challenge = hashlib.sha256(attempt.code_verifier.encode()).digest()
     query = {
         "response_type": "code",
         "client_id": provider.settings.client_id,
         "redirect_uri": redirect_uri,
-        "scope": " ".join(scopes),
+        **steps.parameters_of(provider.settings, discovery, target, attempt.step),
         "state": attempt.state,
         "nonce": attempt.nonce,
-        "code_challenge": base64.urlsafe_b64encode(challenge).rstrip(b"=").decode(),
-        "code_challenge_method": "S256",
+        **_code_challenge(attempt.code_verifier),
     }
-    if "offline_access" in scopes:
-        # Without this, a provider may ignore the scope. Source: OpenID Connect Core 1.0 §11.
-        query["prompt"] = "consent"
-    elif wants_refresh_token and provider.settings.issuer == "https://accounts.google.com":
-        # Google has a parameter of its own instead of the scope.
-        query |= {"access_type": "offline", "prompt": "consent"}
-    if prompt:
-        query["prompt"] = f"{prompt} {query.get('prompt', '')}".strip()
     return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
 
 
@@ -174,7 +156,23 @@ async def start_device(provider: Provider) -> DeviceAuthorization:
     """Begins a device flow, in which the user signs in with a browser on another machine."""
     discovery = await provider.discovery()
     endpoint = _required(discovery.device_authorization_endpoint, "device_authorization_endpoint")
-    answer = await _post(provider, "sign-in", endpoint, {"scope": " ".join(scopes_of(provider, discovery))})
+    # PKCE is not part of the standard device flow, but Keycloak demands it of a client that must use PKCE.
+    uses_pkce = (
+        "S256" in discovery.code_challenge_methods_supported and discovery.product is not Product.GOOGLE
+    )
+    code_verifier = secrets.token_urlsafe(48) if uses_pkce else ""
+    challenge = _code_challenge(code_verifier) if uses_pkce else {}
+    step = Step.USUAL
+    while True:
+        scope = " ".join(steps.scopes_of(provider.settings, discovery, "api", step))
+        try:
+            answer = await post(provider, "sign-in", endpoint, {"scope": scope, **challenge})
+            break
+        except GrantRefused as refusal:
+            following = steps.step_after_invalid_scope(provider.settings, discovery, "api", step)
+            if refusal.code != "invalid_scope" or following is None:
+                raise
+            step = following
     # The first includes the user code. The last is Google's name for the second.
     uri_fields = ("verification_uri_complete", "verification_uri", "verification_url")
     uri = next((text_in(answer, name) for name in uri_fields if text_in(answer, name)), "")
@@ -183,19 +181,21 @@ async def start_device(provider: Provider) -> DeviceAuthorization:
     # The user's terminal shows the last two.
     if not (device_code and uri and user_code and (uri + user_code).isprintable()):
         raise ProviderError(f"{endpoint:.300} did not answer with a device code, a user code and a URL")
+    expires_in_seconds = _seconds(answer, "expires_in", 600)
     return DeviceAuthorization(
-        device_code, user_code, uri, _seconds(answer, "expires_in", 600), _seconds(answer, "interval", 5)
+        device_code, code_verifier, user_code, uri, expires_in_seconds, _seconds(answer, "interval", 5)
     )
 
 
-async def poll_device(provider: Provider, device_code: str) -> Tokens:
+async def poll_device(provider: Provider, device_code: str, code_verifier: str) -> Tokens:
     """Returns the tokens of a device flow.
 
     Raises: GrantRefused with the code "authorization_pending" or "slow_down" until the user has signed in.
     """
-    return await _request_tokens(
-        provider, "sign-in", {"grant_type": _DEVICE_GRANT, "device_code": device_code}
-    )
+    form = {"grant_type": _DEVICE_GRANT, "device_code": device_code}
+    if code_verifier:
+        form["code_verifier"] = code_verifier
+    return await _request_tokens(provider, "sign-in", form)
 
 
 async def revoke(provider: Provider, refresh_token: str) -> bool:
@@ -203,21 +203,14 @@ async def revoke(provider: Provider, refresh_token: str) -> bool:
     endpoint = (await provider.discovery()).revocation_endpoint
     if endpoint:
         form = {"token": refresh_token, "token_type_hint": "refresh_token"}
-        await _post(provider, "renewal", endpoint, form)
+        await post(provider, "renewal", endpoint, form)
     return bool(endpoint)
 
 
-async def check_client(provider: Provider) -> None:
-    """Raises GrantRefused if the provider does not accept the client ID and the client secret.
-
-    It presents an invalid refresh token. A provider checks the client first, so its error shows what is
-    wrong.
-    """
-    try:
-        await refresh(provider, "orchestra-checks-the-client")
-    except GrantRefused as refusal:
-        if refusal.code == "invalid_client":
-            raise
+def _code_challenge(code_verifier: str) -> dict[str, str]:
+    digest = hashlib.sha256(code_verifier.encode()).digest()
+    challenge = base64.urlsafe_b64encode(digest).rstrip(b"=").decode()
+    return {"code_challenge": challenge, "code_challenge_method": "S256"}
 
 
 def _required(endpoint: str, name: str) -> str:
@@ -233,28 +226,30 @@ def _seconds(answer: Json, name: str, default: int) -> int:
 
 async def _request_tokens(provider: Provider, purpose: Purpose, form: dict[str, str]) -> Tokens:
     endpoint = _required((await provider.discovery()).token_endpoint, "token_endpoint")
-    answer = await _post(provider, purpose, endpoint, form)
+    answer = await post(provider, purpose, endpoint, form)
     id_token = text_in(answer, "id_token")
     if not id_token:
         raise Unauthorized("the provider has sent no ID token")
-    return Tokens(id_token, text_in(answer, "refresh_token"), await provider.verify(id_token))
+    token = await _with_user_info(provider, id_token, text_in(answer, "access_token"))
+    return Tokens(token, text_in(answer, "refresh_token"), await provider.verify(token))
 
 
-async def _post(provider: Provider, purpose: Purpose, endpoint: str, form: dict[str, str]) -> Json:
-    """Posts a form with the client's credentials, and returns the JSON response, which may be empty."""
-    settings = provider.settings
-    methods = (await provider.discovery()).token_endpoint_auth_methods_supported
-    headers = [("content-type", "application/x-www-form-urlencoded"), ("accept", "application/json")]
-    form = {**form, "client_id": settings.client_id}
-    if settings.client_secret and "client_secret_post" in methods and "client_secret_basic" not in methods:
-        form["client_secret"] = settings.client_secret
-    elif settings.client_secret:
-        pair = f"{quote_plus(settings.client_id)}:{quote_plus(settings.client_secret)}"
-        headers.append(("authorization", f"Basic {base64.b64encode(pair.encode()).decode()}"))
-    response = await provider.fetcher.send(purpose, endpoint, headers, urlencode(form).encode())
-    answer = json_object(response.body) or {}
-    if text_in(answer, "error") and response.status < 500 and response.status != 429:
-        raise GrantRefused(text_in(answer, "error"), text_in(answer, "error_description"))
-    if response.status != 200:
-        raise ProviderError(f"{endpoint:.300} answered with status {response.status}")
-    return answer
+async def _with_user_info(provider: Provider, id_token: str, access_token: str) -> str:
+    """Appends the claims that an ID token lacks and the UserInfo endpoint has. The caller verifies it."""
+    endpoint = (await provider.discovery()).userinfo_endpoint
+    parsed = parse_token(id_token)
+    if parsed is None or not endpoint:
+        return id_token
+    missing = user_info.missing_claims(provider.settings, parsed.claims)
+    if not missing:
+        return id_token
+    subject = text_in(parsed.claims, "sub")
+    try:
+        claims = await user_info.fetch_claims(provider.fetcher, endpoint, access_token, subject, missing)
+    except ProviderError as error:
+        if missing != [provider.settings.groups.claim]:
+            raise
+        # Many providers have no groups at all, and their users must not depend on this endpoint.
+        log.warning("cannot fetch a user's groups", issuer=provider.settings.issuer, why=error)
+        return id_token
+    return user_info.append_claims(id_token, claims, provider.cluster_keys())

@@ -10,7 +10,7 @@ in the background, which is how a withdrawn key is dropped. If a fetch fails, th
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -20,16 +20,10 @@ from orchestra.base.errors import Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.cel import QUICK_COST, CostBudget, OutOfBudget
-from orchestra.security.access.oidc import signatures
+from orchestra.security.access.oidc import signatures, user_info
 from orchestra.security.access.oidc.claims import ClaimMapper
-from orchestra.security.access.oidc.fetching import (
-    Fetcher,
-    Json,
-    ProviderError,
-    is_https_url,
-    text_in,
-    texts_in,
-)
+from orchestra.security.access.oidc.discovery import Discovery, Product, parse_discovery
+from orchestra.security.access.oidc.fetching import AccessDenied, Fetcher, Json, ProviderError, text_in
 from orchestra.security.access.oidc.settings import ProviderSettings
 from orchestra.security.access.oidc.signatures import SigningKey, UnverifiedToken
 from orchestra.security.auth.model import User
@@ -42,22 +36,14 @@ KEYS_FRESH_SECONDS: Final = 300.0
 _DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 # The number of tokens whose distributed groups are remembered.
 _DISTRIBUTED_CACHED: Final = 256
-
-
-class Discovery(NamedTuple):
-    """The fields of a discovery document that Orchestra uses. An endpoint that the provider lacks is "".
-
-    Source: OpenID Connect Discovery 1.0 §3, RFC 8628 §4, RFC 8414 §2.
-    """
-
-    jwks_uri: str
-    authorization_endpoint: str
-    token_endpoint: str
-    device_authorization_endpoint: str
-    revocation_endpoint: str
-    end_session_endpoint: str
-    scopes_supported: tuple[str, ...]
-    token_endpoint_auth_methods_supported: tuple[str, ...]
+_TOO_MANY_GROUPS: Final = (
+    "the provider has left out your groups, as Entra ID does for a user with more than 200 (groups overage). "
+    "An administrator has to make it send only the groups that are assigned to the application, or use "
+    "application roles with `--groups-claim roles`"
+)
+NO_SIGNING_KEY: Final = (
+    "has no RSA or elliptic-curve key: choose a signing key for the client at the provider"
+)
 
 
 class VerifiedToken(NamedTuple):
@@ -70,36 +56,11 @@ class VerifiedToken(NamedTuple):
     claims: Json
 
 
-def parse_discovery(document: Json, issuer: str) -> Discovery:
-    """Reads a discovery document. Endpoints without HTTPS count as missing. Raises: ProviderError."""
-    own_issuer = text_in(document, "issuer")
-    if own_issuer != issuer:
-        raise ProviderError(
-            f"the provider calls itself {own_issuer!r:.300}, and the configured issuer must be exactly that"
-        )
-
-    def endpoint(name: str) -> str:
-        url = text_in(document, name)
-        return url if is_https_url(url) else ""
-
-    if not endpoint("jwks_uri"):
-        raise ProviderError("the provider's discovery document has no https URL in jwks_uri")
-    return Discovery(
-        endpoint("jwks_uri"),
-        endpoint("authorization_endpoint"),
-        endpoint("token_endpoint"),
-        endpoint("device_authorization_endpoint"),
-        endpoint("revocation_endpoint"),
-        endpoint("end_session_endpoint"),
-        texts_in(document, "scopes_supported"),
-        texts_in(document, "token_endpoint_auth_methods_supported"),
-    )
-
-
 class Provider:
     """A provider with valid settings. Creating it compiles its CEL expressions, so do that in a thread.
 
     `on_key_removal` is called when the provider has withdrawn a key. `close` must be called at the end.
+    `cluster_keys` returns the keys that sign appended claims (see `user_info.py`), the newest last.
     """
 
     def __init__(
@@ -108,9 +69,13 @@ class Provider:
         transport: ExtensionTransport,
         clock: Clock,
         on_key_removal: Callable[[], None] = lambda: None,
+        cluster_keys: Callable[[], Sequence[bytes]] = tuple,
     ) -> None:
         self.settings = settings
         self.fetcher = Fetcher(transport, settings.certificate_authority)
+        self.cluster_keys = cluster_keys
+        # For each endpoint, the way of sending the client secret that was tried last.
+        self.secret_methods: dict[str, str] = {}
         self._clock = clock
         self._on_key_removal = on_key_removal
         self._mapper = ClaimMapper(settings)
@@ -156,16 +121,17 @@ class Provider:
         return self._discovery
 
     async def verify(self, token: str, *, checks_expiry: bool = True) -> VerifiedToken:
-        """Verifies an ID token of this provider, and returns its user.
+        """Verifies an ID token of this provider, with any appended claims, and returns its user.
 
         Raises: Unauthorized, also if the keys that are needed cannot be fetched.
         """
         try:
-            parsed = signatures.parse_token(token)
+            parsed = signatures.parse_token(user_info.id_token_of(token))
             if parsed is None:
                 raise Unauthorized("it is not a JSON Web Token")
             expires_seconds = await self._check_token(parsed, checks_expiry)
             claims = await self._with_distributed_groups(parsed)
+            claims = claims | user_info.appended_claims(token, self.cluster_keys())
             return VerifiedToken(await self._user_of(claims), expires_seconds, claims)
         except ProviderError as error:
             # `_fetch` has already logged its own problem.
@@ -238,7 +204,15 @@ class Provider:
         if not (access_token.isascii() and access_token.isprintable()):
             raise Unauthorized(f'the access token for its distributed claim "{name}" is malformed')
         headers = [("authorization", f"Bearer {access_token}")] if access_token else []
-        body = await self.fetcher.get(text_in(source, "endpoint"), headers)
+        # Entra ID names a URL of Microsoft Graph, which needs a token with permissions of its own.
+        if not access_token and (await self.discovery()).product is Product.ENTRA_ID:
+            raise Unauthorized(_TOO_MANY_GROUPS)
+        try:
+            body = await self.fetcher.get(text_in(source, "endpoint"), headers)
+        except AccessDenied:
+            if access_token:
+                raise
+            raise Unauthorized(_TOO_MANY_GROUPS) from None
         answer = signatures.parse_token(body.decode(errors="replace").strip())
         if answer is None or name not in answer.claims:
             raise Unauthorized(f'the source of its distributed claim "{name}" sent no token with that claim')
@@ -267,6 +241,9 @@ class Provider:
             discovery = parse_discovery(await self.fetcher.get_json(url), issuer)
             key_set = await self.fetcher.get_json(discovery.jwks_uri)
             keys = await asyncio.to_thread(signatures.parse_key_set, key_set)
+            if not key_set:
+                # Without a signing key, Authentik serves this, and signs tokens with the client secret.
+                raise ProviderError(f"{discovery.jwks_uri:.300} {NO_SIGNING_KEY}")
             if not keys and not isinstance(key_set.get("keys"), list):
                 raise ProviderError(f"{discovery.jwks_uri:.300} did not answer with a JSON Web Key Set")
         except ProviderError as error:

@@ -8,6 +8,8 @@ from typing import Final, NamedTuple
 
 # The signature algorithms that Kubernetes supports. All are asymmetric.
 ALGORITHMS: Final = ("ES256", "ES384", "ES512", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512")
+# The `source` of the cluster-wide setting.
+STORED_SOURCE: Final = "orchestra sign-in enable"
 
 
 class ClaimSource(NamedTuple):
@@ -56,10 +58,12 @@ class ProviderSettings:
     source: str = ""
     # With this, masters authenticate at the provider's token endpoint. It is "" for a public client.
     client_secret: str = field(default="", repr=False)
-    # The scopes to request when a user signs in. If it is empty, `flows.py` chooses them.
+    # The scopes to request when a user signs in. If it is empty, `steps.py` chooses them.
     scopes: tuple[str, ...] = ()
     # Whether tokens may name users and groups that begin with "system:", such as system:masters.
     allows_system_names: bool = True
+    # Whether the claim `email` may be the user's name although `email_verified` is not true.
+    allows_unverified_email: bool = False
 
     @property
     def client_id(self) -> str:

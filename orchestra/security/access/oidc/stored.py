@@ -4,11 +4,10 @@ The Trust record is not an API object, so no RBAC rule for Secrets or ConfigMaps
 client secret in it is encrypted with a key of the keyring, which backups do not contain.
 """
 
-from typing import Final
-
 from orchestra.base.log import get_logger
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.oidc.settings import (
+    STORED_SOURCE,
     ProviderSettings,
     Rule,
     groups_from_flags,
@@ -17,8 +16,6 @@ from orchestra.security.access.oidc.settings import (
 from orchestra.security.pki.encryption import seal, unseal
 
 log = get_logger("access")
-
-SOURCE: Final = "orchestra sign-in enable"
 
 
 def _location(stored: pb.SignInSetting) -> bytes:
@@ -55,8 +52,9 @@ def settings_of(stored: pb.SignInSetting, client_secret: str) -> ProviderSetting
         username=username_from_flags(stored.issuer, stored.username_claim, stored.username_prefix),
         groups=groups_from_flags(stored.groups_claim, stored.groups_prefix),
         claim_rules=tuple(Rule(claim, value) for claim, value in sorted(stored.required_claims.items())),
-        source=SOURCE,
+        source=STORED_SOURCE,
         client_secret=client_secret,
         scopes=tuple(stored.scopes),
         allows_system_names=False,
+        allows_unverified_email=stored.allows_unverified_email,
     )

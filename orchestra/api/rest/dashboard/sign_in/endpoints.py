@@ -20,6 +20,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse, json_reply
 from orchestra.api.rest.dashboard.sign_in import renewal
+from orchestra.api.rest.dashboard.sign_in.named_groups import named_groups
 from orchestra.api.rest.dashboard.sign_in.state import (
     STATE_SECONDS,
     PendingSignIn,
@@ -37,9 +38,11 @@ from orchestra.objects.kinds import SECRET
 from orchestra.security.access.authn.provider_sessions import ProviderSessions
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.web_context import WebContext
-from orchestra.security.access.oidc import flows
+from orchestra.security.access.oidc import flows, steps
+from orchestra.security.access.oidc.client import GrantRefused
 from orchestra.security.access.oidc.fetching import ProviderError
 from orchestra.security.access.oidc.provider import Provider
+from orchestra.security.access.oidc.steps import Step, Target
 from orchestra.security.auth.model import AUTHENTICATED
 from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable
@@ -62,7 +65,7 @@ _NO_MAJORITY: Final = "no majority of masters answers"
 
 
 class SignInEndpoints:
-    """The HTTP handler. `objects` reads the session keys."""
+    """The HTTP handler. `objects` reads the session keys and the routes."""
 
     def __init__(self, gate: Gate, objects: ObjectStore) -> None:
         self._gate = gate
@@ -122,18 +125,20 @@ class SignInEndpoints:
             self._probe = asyncio.create_task(_why_unreachable(provider))
         if why := await asyncio.shield(self._probe):
             raise ProviderError(why)
+        # The page and the proxies ask for this after a sign-out.
+        step = Step.WITH_LOGIN if navigation.query.get("prompt") == "login" else Step.USUAL
+        return await self._visit_provider(navigation, provider, keys, step)
+
+    async def _visit_provider(
+        self, navigation: "_Navigation", provider: Provider, keys: SessionKeys, step: Step
+    ) -> HttpResponse:
         # An existing cookie stays, so that several tabs can sign in at once.
         browser = navigation.browser or secrets.token_urlsafe(32)
-        attempt = flows.new_attempt()
+        attempt = flows.new_attempt(step)
         pending = PendingSignIn(attempt.nonce, attempt.code_verifier, navigation.application)
         state = encrypt_state(keys, pending, browser, self._gate.credential_cache.now_seconds())
         url = await flows.authorization_url(
-            provider,
-            keys.url + CALLBACK_PATH,
-            attempt._replace(state=state),
-            wants_refresh_token=navigation.application is None,
-            # After a sign-out, the provider has to ask again, although the browser has a session there.
-            prompt="login" if navigation.query.get("prompt") == "login" else "",
+            provider, keys.url + CALLBACK_PATH, attempt._replace(state=state), navigation.target
         )
         cookie = f"{_COOKIE}={browser}; Path=/; Max-Age={STATE_SECONDS}; Secure; HttpOnly; SameSite=Lax"
         return _redirect(url, ("set-cookie", cookie))
@@ -145,10 +150,20 @@ class SignInEndpoints:
         state = query.get("state", "")
         pending = decrypt_state(keys, state, navigation.browser, cache.now_seconds())
         navigation.application = pending.application
-        if "error" in query or "code" not in query:
-            raise flows.GrantRefused(query.get("error", "no code"), query.get("error_description", ""))
         attempt = flows.Attempt(state, pending.nonce, pending.code_verifier)
+        discovery = await provider.discovery()
+        if query.get("error") == "invalid_scope":
+            step = steps.step_after_invalid_scope(
+                provider.settings, discovery, navigation.target, attempt.step
+            )
+            if step is not None:
+                return await self._visit_provider(navigation, provider, keys, step)
+        if "error" in query or "code" not in query:
+            raise GrantRefused(query.get("error", "no code"), query.get("error_description", ""))
         tokens = await flows.exchange_code(provider, keys.url + CALLBACK_PATH, query["code"], attempt)
+        step = steps.step_without_refresh_token(provider.settings, discovery, navigation.target, attempt.step)
+        if step is not None and not tokens.refresh_token:
+            return await self._visit_provider(navigation, provider, keys, step)
         user = tokens.verified.user
         if AUTHENTICATED not in user.groups:
             raise Unauthorized("the cluster treats this account as anonymous")
@@ -159,6 +174,9 @@ class SignInEndpoints:
             cookie = f"{_NEW_SESSION_COOKIE}={token_id(code)}; Path=/; Max-Age=60; Secure; SameSite=Lax"
             return _redirect(f"{keys.url}/#code={code}", ("set-cookie", cookie))
         groups = [group for group in user.groups if group != AUTHENTICATED]
+        if tickets.fitting_groups(user.name, groups) != groups:
+            host = pending.application.authority.partition(":")[0].rstrip(".").lower()
+            groups = tickets.fitting_groups(user.name, await named_groups(self._objects, host, groups))
         url = tickets.ticket_url(keys.proxy_key, pending.application, user.name, groups, cache.now_seconds())
         log.info("signed in for an application", user=user.name, host=pending.application.authority)
         return _redirect(url)
@@ -205,6 +223,10 @@ class _Navigation:
         self.browser = found[1] if found else ""
         # The application to which the user signs in, once that has been verified.
         self.application: tickets.SignInRequest | None = None
+
+    @property
+    def target(self) -> Target:
+        return "dashboard" if self.application is None else "application"
 
     def error_page(self, error: ApiError) -> HttpResponse:
         """Returns a page that explains why the sign-in has failed, and what the user can do."""
