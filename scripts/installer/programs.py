@@ -49,6 +49,7 @@ DEBIAN = {
     # By its path, because the newer restic of PINNED comes first on PATH. Backups are tested with both.
     "backups": {"/usr/bin/restic": "restic", "mkfs.xfs": "xfsprogs", "mkfs.btrfs": "btrfs-progs"},
     "soak-tools": {"git": "git", "gnuplot": "gnuplot-nox"},
+    "java": {"java": "default-jre-headless"},
     "terminal": {"tmux": "tmux"},
     "systemd": {"systemd-analyze": "systemd"},
     "http": {"nginx": "nginx-light", "wrk": "wrk", "curl": "curl"},
@@ -184,6 +185,7 @@ NAMES = [
     *PINNED,
     "grpc-js",
     "oidc-provider",
+    "keycloak",
     "page-tools",
     "debian-root",
     "kopf",

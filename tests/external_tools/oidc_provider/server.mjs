@@ -50,8 +50,7 @@ function newProvider() {
     jwks: { keys: config.keys },
     cookies: { keys: ["only for tests"] },
     claims: { openid: ["sub"], email: ["email", "email_verified"], profile: ["name"], groups: ["groups"] },
-    // Puts the claims into the ID token, as Dex and Keycloak do.
-    conformIdTokenClaims: false,
+    conformIdTokenClaims: !config.hasClaimsInToken,
     pkce: { required: () => true },
     rotateRefreshToken: true,
     ttl: { IdToken: config.tokenSeconds },
@@ -92,6 +91,9 @@ function answer(request, response) {
   requests[path] = (requests[path] ?? 0) + 1;
   if (config.state === "hanging") return;
   if (path in config.documents) return response.end(config.documents[path]);
+  if (config.refusesBasic && request.headers.authorization?.startsWith("Basic ")) {
+    return response.writeHead(401).end(JSON.stringify({ error: "invalid_client" }));
+  }
   if (!path.startsWith("/interaction/")) return handle(request, response);
   interact(request, response).catch((error) => response.writeHead(400).end(String(error)));
 }

@@ -72,6 +72,12 @@ class IdentityProvider:
         self.state = "up"
         # Further responses to serve, by path.
         self.documents = {}
+        # Without this, a user's claims are only at the UserInfo endpoint, /me.
+        self.has_claims_in_token = True
+        # With this, the client secret has to be in the form.
+        self.refuses_basic = False
+        # The scopes that the clients may request.
+        self.scopes = "openid email profile groups offline_access"
 
     @property
     def enable_flags(self) -> str:
@@ -85,6 +91,7 @@ class IdentityProvider:
         client = {
             "application_type": "native",
             "redirect_uris": self.redirect_uris,
+            "scope": self.scopes,
             "grant_types": [
                 "authorization_code",
                 "refresh_token",
@@ -104,6 +111,8 @@ class IdentityProvider:
             "tokenSeconds": self.token_seconds,
             "state": self.state,
             "documents": self.documents,
+            "hasClaimsInToken": self.has_claims_in_token,
+            "refusesBasic": self.refuses_basic,
         }
         self._process.stdin.write(json.dumps(config).encode() + b"\n")
         printed = b""

@@ -83,12 +83,12 @@ async def expect_text(page, text):
 
 
 @asynccontextmanager
-async def published_site(folder, masters=1):
+async def published_site(folder, masters=1, run_provider=identity_provider):
     # Commands take the higher of the two ports in an Ingress's status for the one with TLS.
     http_port, https_port = sorted(free_ports(2))
     flags = {"master_flags": [PATIENT], "agent_flags": [f"--proxy-ports=80={http_port},443={https_port}"]}
     async with (
-        identity_provider(folder) as provider,
+        run_provider(folder) as provider,
         cluster_of(1, masters=masters, keep=False, **flags) as (cluster, client),
         chromium(f"--host-resolver-rules=MAP *.home.arpa {cluster.address('n1')}") as browser,
     ):

@@ -134,6 +134,20 @@ async def test_a_refusal_by_the_provider_or_the_cluster_is_explained(site):
         await expect_text(page, "has not verified the email address")
 
 
+async def test_a_client_with_authelias_defaults_signs_in(site):
+    scopes = site.provider.scopes
+    await site.provider.update(has_claims_in_token=False, scopes="openid email profile groups")
+    try:
+        async with site.new_page() as page:
+            await site.open_provider_from_dashboard(page)
+            await log_in(page, "ann")
+            await expect_text(page, "ann@example.com")
+            await page.goto(site.url("app"))
+            await expect_text(page, "x-orchestra-groups: admins,developers")
+    finally:
+        await site.provider.update(has_claims_in_token=True, scopes=scopes)
+
+
 async def test_an_application_admits_only_the_listed_users(site):
     application = site.url("app")
     async with site.new_page() as page:
