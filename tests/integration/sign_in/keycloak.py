@@ -1,4 +1,4 @@
-"""A real Keycloak over HTTPS, with one realm that is set up as docs/how-to/sign-in-providers.md says.
+"""A real Keycloak over HTTPS, with one realm that is set up as docs/how-to/sign-in.md says.
 
 It offers what `published.py` needs of a provider. Its client must use PKCE, also in the device flow.
 """

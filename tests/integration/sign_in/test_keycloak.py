@@ -154,3 +154,35 @@ async def test_a_wrong_secret_is_noticed(site, page, tmp_path):
     await site.open_provider_from_dashboard(page)
     await log_in(page, "ann")
     await expect_text(page, "The provider does not accept the cluster's client ID or secret")
+
+
+async def test_a_revoked_user_is_refused_everywhere_until_she_is_admitted(site, page, laptop):
+    await log_in_command(site, laptop, "leaver")
+    await expect_application(site, page, "leaver")
+    await site.open_provider_from_dashboard(page)
+    await expect_dashboard(page, "leaver")
+    revoked_login = laptop.login_file.read_text()
+
+    await site.run("user revoke leaver@example.com")
+    assert "revoked" in (await laptop.orchestra("get secrets")).err
+    laptop.let_token_expire()
+    assert "revoked" in (await laptop.orchestra("get secrets")).err
+    assert "revoked" in (await laptop.login("login --port 0", "")).err
+    await site.open_provider_from_dashboard(page)
+    await expect_text(page, "Signing in has failed.*revoked")
+    await site.until_status(page, site.url("app"), 302)
+    await page.goto(site.url("app"))
+    await expect_text(page, "Signing in has failed.*revoked")
+
+    # Keycloak still has her session and her offline token, and neither gets her in again.
+    await site.run("user admit leaver@example.com")
+    assert (await laptop.login("login --port 0", "")).code == 1
+    laptop.login_file.write_text(revoked_login)
+    assert (await laptop.orchestra("get secrets")).code == 1
+    laptop.let_token_expire()
+    assert (await laptop.orchestra("get secrets")).code == 1
+
+    await page.context.clear_cookies()
+    await log_in_command(site, laptop, "leaver")
+    assert (await laptop.orchestra("get secrets")).code == 0
+    await expect_application(site, page, "leaver")
