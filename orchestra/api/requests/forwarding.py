@@ -16,7 +16,7 @@ from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, UNARY_SECONDS_DEFAULT, K
 from orchestra.aio.rpc.metadata import FORWARDED_BY, impersonation_metadata
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.rpc.status import from_call_error, is_from_orchestra
-from orchestra.base.errors import Unavailable
+from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.calls import CALLER
 from orchestra.store.kv.election import Leader
@@ -25,6 +25,8 @@ from orchestra.store.kv.election import Leader
 RETRY_MS: Final = 100
 # A working leader accepts a connection within this time.
 REACH_SECONDS: Final = 1.0
+# Each group is a header field. The leader closes the connection, which all callers share, beyond 1,024.
+_GROUPS_MAX: Final = 1000
 _SESSION: Final = path_of(agent.DESCRIPTOR.services_by_name["Agents"].methods_by_name["Session"])
 
 
@@ -94,10 +96,8 @@ class Forwarding:
     ) -> AsyncGenerator[bytes, None]:
         """Forwards a server-streaming call, and yields the encoded responses. It raises like `unary`."""
 
-        def begin(channel: Channel) -> Call:
-            return channel.unary_stream(method)(
-                request, timeout=_time_left(context), metadata=self._metadata()
-            )
+        def begin(channel: Channel, caller: Metadata) -> Call:
+            return channel.unary_stream(method)(request, timeout=_time_left(context), metadata=caller)
 
         async with aclosing(self._responses(begin, context)) as responses:
             async for response in responses:
@@ -108,9 +108,9 @@ class Forwarding:
     ) -> AsyncGenerator[bytes, None]:
         """Forwards a bidirectional stream, with additional `metadata`. It raises like `unary`."""
 
-        def begin(channel: Channel) -> Call:
+        def begin(channel: Channel, caller: Metadata) -> Call:
             return channel.stream_stream(method)(
-                requests, timeout=_time_left(context), metadata=(*self._metadata(), *metadata)
+                requests, timeout=_time_left(context), metadata=(*caller, *metadata)
             )
 
         async with aclosing(self._responses(begin, context)) as responses:
@@ -150,10 +150,11 @@ class Forwarding:
             await self._release(channel)
 
     async def _responses(
-        self, begin: Callable[[Channel], Call], context: Context | None
+        self, begin: Callable[[Channel, Metadata], Call], context: Context | None
     ) -> AsyncGenerator[bytes, None]:
+        metadata = self._metadata()
         channel = await self._acquire(context)
-        call = begin(channel)
+        call = begin(channel, metadata)
         try:
             async for response in call:
                 yield response
@@ -181,6 +182,11 @@ class Forwarding:
     def _metadata(self) -> Metadata:
         """Returns the metadata that names this master as the forwarder, and impersonates the caller."""
         user = CALLER.get().user
+        if len(user.groups) > _GROUPS_MAX:
+            raise BadRequest(
+                f"you are in {len(user.groups)} groups, and only the leading master serves this call for a "
+                f"user with more than {_GROUPS_MAX}: make the sign-in provider send fewer"
+            )
         return ((FORWARDED_BY, self._name), *impersonation_metadata(user.name, user.groups))
 
     async def _acquire(self, context: Context | None) -> Channel:

@@ -6,7 +6,9 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
+from orchestra.api.rest.dashboard.sign_in import named_groups
 from orchestra.base.errors import Unauthorized, Unavailable
+from orchestra.objects.browser_sign_in import tickets
 from tests.integration.sign_in.identity_provider import USERS
 
 REDIRECT_URI = "http://localhost:8000"
@@ -131,6 +133,40 @@ async def test_entra_ids_groups_overage_is_explained(master, provider):
         await user_of(master, token)
     await provider.update()
     assert "/graph" not in provider.requests
+
+
+async def test_a_cookie_gets_the_groups_that_routes_name_and_first_those_of_its_host(
+    master, tmp_path, monkeypatch
+):
+    """Entra ID sends up to 200 groups, of which 75 fit."""
+    monkeypatch.setattr(named_groups, "_PAGE_SIZE", 2)
+    groups = [f"{number:036}" for number in range(200)]
+    crowd = ",".join(f"group:{each}" for each in groups[:100])
+    for name, host, admitted in (
+        ("a", "other.org", crowd),
+        ("b", "app.home.org", "invalid"),
+        ("c", "app.home.org", f"group:{groups[150]},group:strangers"),
+        ("d", "*.home.org", f"group:{groups[160]}"),
+    ):
+        await master.run(
+            f"create ingress {name} --rule {host}/{name}=web:80 --annotation orchestra.dev/sign-in={admitted}"
+        )
+    route = {
+        "apiVersion": "gateway.networking.k8s.io/v1",
+        "kind": "HTTPRoute",
+        "metadata": {"name": "e", "annotations": {"orchestra.dev/sign-in": f"group:{groups[170]}"}},
+        "spec": {},
+    }
+    (tmp_path / "route.json").write_text(json.dumps(route))
+    await master.good(f"apply -f {tmp_path}/route.json")
+
+    named = await named_groups.named_groups(master.backend.gate.authorizer._objects, "app.home.org", groups)
+    assert named == [groups[150], groups[160], *groups[:100], groups[170]]
+    request = tickets.SignInRequest("app.home.org", "", "/")
+    for user in ("a" * length for length in range(1, 40)):
+        fitting = tickets.fitting_groups(user, named)
+        assert fitting[:75] == named[:75]
+        tickets.ticket_url(b"key", request, user, fitting, 2_000_000_000)
 
 
 async def test_authentik_without_a_signing_key_is_explained(master, provider):
