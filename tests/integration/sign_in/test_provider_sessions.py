@@ -37,6 +37,12 @@ class Visitor:
     async def callback(self, login):
         _, url = await self.ask("sign-in/start")
         assert {"code_challenge", "nonce", "state"} <= dict(parse_qsl(urlsplit(url).query)).keys()
+        # This provider issues a refresh token only on the second visit, which asks for consent.
+        _, url = await self.ask(await self._visit(url, login))
+        assert "prompt=consent" in url
+        return await self._visit(url, login)
+
+    async def _visit(self, url, login):
         return (await self.provider.visit(url, login, stop_at=CALLBACK)).removeprefix("https://dash.org/")
 
     async def sign_in(self, login):
