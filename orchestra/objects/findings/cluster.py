@@ -14,7 +14,7 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
-from orchestra.objects.pods.path_faults import PathFaultType
+from orchestra.objects.pods.path_faults import PathFaultType, faults_in
 from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
@@ -172,8 +172,9 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     broken = set()
     for node in nodes:
         for each in node.status.conditions:
-            # `path_findings` reports faults of the network between nodes.
-            if each.reason in PathFaultType.__members__:
+            # `path_findings` reports faults of the network between nodes, unless another version of the agent
+            # words them differently.
+            if each.reason in PathFaultType.__members__ and any(faults_in(each.message)):
                 continue
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):

@@ -7,9 +7,10 @@ tunnel" is the VXLAN tunnel that carries pod traffic where the network cannot ro
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import Final, assert_never
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.network.sites import MESH_PORT
 from orchestra.objects.pods.network import POD_NETWORK
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, faults_in
 from orchestra.pb import core
@@ -18,36 +19,47 @@ from orchestra.pb import core
 _FINDINGS_MAX: Final = 5
 _BETWEEN: Final = "the switches, security groups and firewalls between them"
 _OPEN_TUNNEL: Final = "open UDP port 4789 between the nodes, in their firewalls and in any security group"
-# Templates for the problem and the remedy. {node} is the likely cause, and {others} are the affected peers.
-_TEXTS: Final = {
-    PathFaultType.PacketsDoNotArrive: (
-        "packets from node {node} do not arrive at {others}, although those in the other direction do",
-        f"check {_BETWEEN}",
-    ),
-    PathFaultType.NoAnswer: (
-        "node {node} and {others} cannot reach each other, although the masters reach them",
-        f"check the routes, and {_BETWEEN}: they have to pass pods' addresses or UDP port 4789",
-    ),
-    # The network drops packets that have a pod's IP address, and also the VXLAN packets that would wrap them.
-    PathFaultType.PodAddressesDropped: (
-        "the network between node {node} and {others} drops pods' addresses, and the tunnel too",
-        _OPEN_TUNNEL,
-    ),
-    PathFaultType.TunnelBlocked: ("the tunnel between node {node} and {others} is blocked", _OPEN_TUNNEL),
-    PathFaultType.LargePacketsLost: (
-        "large packets get lost between node {node} and {others}",
-        "check the MTU of each device between them: IPv6 needs 1280 bytes, and 70 more for the tunnel",
-    ),
-    PathFaultType.PacketLoss: (
-        "node {node} loses packets on its way to and from {others}: about {percent} % of probes are lost",
-        "check that node's cable, switch port or Wi-Fi, and whether its link is overloaded",
-    ),
-}
 # For packet loss between just two nodes, where either may be the cause.
 _LOSS_OF_A_PAIR: Final = (
     "packets get lost between the nodes {node} and {others}: about {percent} % of probes are lost",
     "check their cables, switch ports or Wi-Fi, and whether a link is overloaded",
 )
+
+
+def _templates(fault_type: PathFaultType) -> tuple[str, str]:
+    """Returns the problem and the remedy. {node} is the likely cause, and {others} are the affected peers."""
+    match fault_type:
+        case PathFaultType.PacketsDoNotArrive:
+            problem = (
+                "packets from node {node} do not arrive at {others}, although those in the other direction do"
+            )
+            remedy = f"check {_BETWEEN}"
+        case PathFaultType.NoAnswer:
+            problem = "node {node} and {others} cannot reach each other, although the masters reach them"
+            remedy = f"check the routes, and {_BETWEEN}: they have to pass pods' addresses or UDP port 4789"
+        case PathFaultType.PodAddressesDropped:
+            problem = "the network between node {node} and {others} drops pods' addresses, and the tunnel too"
+            remedy = _OPEN_TUNNEL
+        case PathFaultType.TunnelBlocked:
+            problem = "the tunnel between node {node} and {others} is blocked"
+            remedy = _OPEN_TUNNEL
+        case PathFaultType.NoEncryptedPath:
+            problem = "pods on node {node} cannot reach those on {others} through WireGuard"
+            remedy = f"see `orchestra mesh status`, and allow UDP port {MESH_PORT} between the nodes"
+        case PathFaultType.LargePacketsLost:
+            problem = "large packets get lost between node {node} and {others}"
+            remedy = (
+                "check the MTU of each device between them: IPv6 needs 1280 bytes, and 70 more for the tunnel"
+            )
+        case PathFaultType.PacketLoss:
+            problem = (
+                "node {node} loses packets on its way to and from {others}: about {percent} % of probes are "
+                "lost"
+            )
+            remedy = "check that node's cable, switch port or Wi-Fi, and whether its link is overloaded"
+        case _:
+            assert_never(fault_type)
+    return problem, remedy
 
 
 def send_only_nodes(ready: Sequence[core.Node]) -> list[str]:
@@ -114,7 +126,7 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
         }
         reports = [each for each in reports if each not in covered]
         is_pair = fault_type is PathFaultType.PacketLoss and len(peers[worst]) == 1
-        problem, remedy = _LOSS_OF_A_PAIR if is_pair else _TEXTS[fault_type]
+        problem, remedy = _LOSS_OF_A_PAIR if is_pair else _templates(fault_type)
         # `fault.percent` is the share of probes that got no answer. Only PacketLoss sets and prints it.
         loss_percent = round(sum(fault.percent for _, fault in covered) / len(covered))
         yield Finding(

@@ -1,5 +1,6 @@
 """The doctor puts together what the nodes say about their paths."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,24 @@ def problems(**faults):
         conditions = [{"type": "Ready", "status": "True"}, network]
         nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
     return [finding.problem for finding in node_findings(nodes)]
+
+
+@pytest.mark.parametrize("fault_type", PathFaultType)
+def test_every_type_of_fault_has_a_finding(fault_type):
+    (problem,) = problems(vm=[PathFault(fault_type, "pi")], pi=[])
+    assert "vm" in problem
+    assert "pi" in problem
+
+
+@pytest.mark.parametrize("reason", ["NoAnswer", "ReasonOfANewerAgent"])
+def test_a_fault_in_the_words_of_another_version_is_quoted(reason):
+    network = {"type": "PodNetwork", "status": "False", "reason": reason, "message": "b is silent"}
+    node = core.Node(
+        metadata={"name": "a"}, status={"conditions": [{"type": "Ready", "status": "True"}, network]}
+    )
+    assert [each.problem for each in node_findings([node])] == [
+        "the pod network does not work on a (a says: b is silent)"
+    ]
 
 
 def test_the_end_that_knows_the_direction_speaks_for_both():
