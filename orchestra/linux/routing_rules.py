@@ -1,6 +1,6 @@
 """Reads and changes the rules of policy routing, as `ip rule` does. All functions raise OSError.
 
-Only rules with the protocol number ORCHESTRA_PROTOCOL are read or deleted.
+Only rules with the protocol number ORCHESTRA_PROTOCOL are deleted.
 
 Source: ip-rule(8), linux/fib_rules.h. The constants have the kernel's names without their prefix.
 """
@@ -9,7 +9,7 @@ import os
 import socket
 import struct
 import sys
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from ipaddress import ip_network
 from typing import Final, NamedTuple
 
@@ -25,10 +25,14 @@ _DELRULE = 33
 _GETRULE = 34
 # Attributes.
 _DST = 1
+_SRC = 2
 _IIFNAME = 3
 _GOTO = 4
 _PRIORITY = 6
+_FWMARK = 10
 _FWMASK = 16
+_OIFNAME = 17
+_L3MDEV = 19
 _PROTOCOL = 21
 _IP_PROTO = 22
 _SPORT_RANGE = 23
@@ -38,9 +42,19 @@ _ACT_TO_TBL = 1
 _ACT_GOTO = 2
 _ACT_NOP = 3
 _ACT_BLACKHOLE = 6
-# struct fib_rule_hdr: family, the destination's prefix length, table and action.
-_HEADER: Final = struct.Struct("=BBxxBxxBxxxx")
+# The flag of a rule that applies to the packets which its selectors do not match.
+_INVERT = 2
+# struct fib_rule_hdr: family, the destination's prefix length, table, action and flags.
+_HEADER: Final = struct.Struct("=BBxxBxxBI")
 _PORT_RANGE: Final = struct.Struct("=HH")
+
+
+class Mark(NamedTuple):
+    """Selects the packets whose mark has `value` in the bits of `mask`."""
+
+    # Never 0.
+    value: int
+    mask: int = 0xFFFFFFFF
 
 
 class Rule(NamedTuple):
@@ -65,15 +79,19 @@ class Rule(NamedTuple):
     input_device: str = ""
     # A bit mask. Only packets whose mark has none of these bits match.
     without_mark: int = 0
+    # It cannot be combined with `without_mark`.
+    mark: Mark | None = None
 
 
-def set_rules(kernel: Netlink, priorities: range, wanted: Collection[Rule]) -> None:
+def set_rules(kernel: Netlink, priorities: Container[int], wanted: Collection[Rule]) -> None:
     """Adds the missing `wanted` rules in their order, and deletes Orchestra's others within `priorities`."""
     present = {rule for rule in read_rules(kernel) if rule.priority in priorities}
     for rule in wanted:
         if rule not in present:
             kernel.request(_NEWRULE, _encode(rule), CREATE)
-    for rule in present.difference(wanted):
+    # The kernel deletes the first rule that has the given selectors, even if that has further ones. It also
+    # skips a `goto` whose target is gone. So the most specific rules go first, and the targets last.
+    for rule in sorted(present.difference(wanted), key=lambda each: -sum(map(bool, each))):
         kernel.request(_DELRULE, _encode(rule))
 
 
@@ -81,9 +99,10 @@ def read_rules(kernel: Netlink) -> set[Rule]:
     """Returns Orchestra's rules."""
     rules = set()
     for body in kernel.request(_GETRULE, bytes(_HEADER.size), DUMP):
-        family, prefix, table, action = _HEADER.unpack_from(body)
+        family, prefix, table, action, _ = _HEADER.unpack_from(body)
         values = decode_attributes(body, _HEADER.size)
         if family in (socket.AF_INET, socket.AF_INET6) and _number(values, _PROTOCOL) == ORCHESTRA_PROTOCOL:
+            mark = Mark(_number(values, _FWMARK), _number(values, _FWMASK))
             rule = Rule(
                 family,
                 _number(values, _PRIORITY),
@@ -95,10 +114,31 @@ def read_rules(kernel: Netlink) -> set[Rule]:
                 source_port=_number(values, _SPORT_RANGE, size=2),
                 destination_port=_number(values, _DPORT_RANGE, size=2),
                 input_device=os.fsdecode(values.get(_IIFNAME, b"").rstrip(b"\0")),
-                without_mark=_number(values, _FWMASK),
+                without_mark=0 if mark.value else mark.mask,
+                mark=mark if mark.value else None,
             )
             rules.add(rule)
     return rules
+
+
+def general_priorities(kernel: Netlink) -> set[int]:
+    """Returns the priorities of other programs' rules that look up ordinary packets, whatever their origin.
+
+    VPNs add such rules, and the kernel's own three are among them.
+    """
+    priorities = set()
+    for body in kernel.request(_GETRULE, bytes(_HEADER.size), DUMP):
+        family, _, _, action, flags = _HEADER.unpack_from(body)
+        values = decode_attributes(body, _HEADER.size)
+        if (
+            family not in (socket.AF_INET, socket.AF_INET6)
+            or _number(values, _PROTOCOL) == ORCHESTRA_PROTOCOL
+        ):
+            continue
+        selects_origin = not values.keys().isdisjoint((_SRC, _IIFNAME, _OIFNAME, _FWMARK, _L3MDEV))
+        if action == _ACT_TO_TBL and (flags & _INVERT or not selects_origin):
+            priorities.add(_number(values, _PRIORITY))
+    return priorities
 
 
 def _number(values: dict[int, bytes], attribute: int, size: int = 4) -> int:
@@ -115,9 +155,8 @@ def _action(rule: Rule) -> int:
 
 def _encode(rule: Rule) -> bytes:
     prefix = rule.to.prefixlen if rule.to is not None else 0
-    body = _HEADER.pack(rule.family, prefix, rule.table, _action(rule)) + encode_attribute(
-        _PRIORITY, rule.priority
-    )
+    body = _HEADER.pack(rule.family, prefix, rule.table, _action(rule), 0)
+    body += encode_attribute(_PRIORITY, rule.priority)
     body += encode_attribute(_PROTOCOL, bytes((ORCHESTRA_PROTOCOL,)))
     if rule.goto:
         body += encode_attribute(_GOTO, rule.goto)
@@ -133,4 +172,6 @@ def _encode(rule: Rule) -> bytes:
     if rule.without_mark:
         # The value with which the masked mark is compared defaults to 0.
         body += encode_attribute(_FWMASK, rule.without_mark)
+    if rule.mark is not None:
+        body += encode_attribute(_FWMARK, rule.mark.value) + encode_attribute(_FWMASK, rule.mark.mask)
     return body

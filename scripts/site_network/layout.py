@@ -42,6 +42,8 @@ class Lan:
     # Symmetric NAT picks a random source port for each destination. Otherwise the router keeps the port if
     # it is free.
     symmetric: bool = False
+    # Whether the LAN's own machines also reach the forwarded ports at the public address.
+    hairpin: bool = False
 
 
 Site = PublicMachine | CloudVm | Lan
@@ -92,9 +94,10 @@ def router_rules(site: CloudVm | Lan, forwarded: Mapping[tuple[str, int], str]) 
         # As at the large providers, the machine reaches its own public address too.
         hairpin = "iifname lan oifname lan snat to ct original ip daddr"
     else:
-        hairpin = ""
+        hairpin = "iifname lan oifname lan ct status dnat masquerade" if site.hairpin else ""
+        arrives = f"ip daddr != {site.subnet} fib daddr type local" if site.hairpin else "iifname wan"
         inbound = [
-            f"iifname wan {protocol} dport {port} dnat to {target}"
+            f"{arrives} {protocol} dport {port} dnat to {target}"
             for (protocol, port), target in forwarded.items()
         ]
     masquerade = "masquerade fully-random" if isinstance(site, Lan) and site.symmetric else "masquerade"

@@ -68,14 +68,17 @@ class SitesCluster(NetnsCluster):
             self.start_agent(machine)
         self.wait_for_nodes(*nodes)
 
-    def start_master(self, machine: str, *flags: str, patient: bool = True) -> None:
+    def start_master(self, machine: str, *flags: str, patient: bool = True, public: bool = False) -> None:
         """Starts or restarts a master, and waits until it serves. Each master after the first joins the first.
 
-        A master on a CloudVm advertises its public address. patient: whether it evicts no pods from lost nodes.
+        A master on a CloudVm advertises its public address, and with `public` so does one behind a router.
+        patient: whether it evicts no pods from lost nodes.
         """
         name = master_on(machine)
         is_cloud_vm = isinstance(self.network.site_of(machine), CloudVm)
-        host = self.network.public_address(machine) if is_cloud_vm else self.network.address(machine)
+        host = (
+            self.network.public_address(machine) if is_cloud_vm or public else self.network.address(machine)
+        )
         words = [f"--name={machine}", f"--data-dir={self.directory / name}", f"--advertise={host}:7070"]
         words += ["--listen=0.0.0.0:7070", "--peer-listen=0.0.0.0:7071"]
         if patient:

@@ -16,7 +16,7 @@ import fcntl
 import os
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from ipaddress import ip_network
 from pathlib import Path
 
@@ -31,12 +31,11 @@ from orchestra.linux.rtnetlink import (
     Rtnetlink,
 )
 from orchestra_agent.network.addressing.layout import (
-    BYPASSABLE_TABLE,
     CLOSE_WAIT_SECONDS,
     GATEWAY_DEVICE_PREFIX,
     HOST_NAMESPACE_NUMBER,
-    MESH_ONLY_TABLE,
     MESH_RULE_PRIORITIES,
+    MESH_TABLES,
     POD_INTERFACE,
     VPN_RULE_PRIORITIES,
     VPN_UNCHECKED_TABLE,
@@ -275,13 +274,13 @@ def remove_mesh(names: KernelNames) -> None:
     has_table = nftables.has_table(0, names.mesh_table)
     with Rtnetlink() as kernel:
         kernel.delete_link(names.mesh_device)
-        _remove_policy_routes(kernel, names, (MESH_ONLY_TABLE, BYPASSABLE_TABLE), MESH_RULE_PRIORITIES)
+        _remove_policy_routes(kernel, names, MESH_TABLES, MESH_RULE_PRIORITIES)
     if has_table:
         nftables.commit([f"delete table inet {names.mesh_table}"])
 
 
 def _remove_policy_routes(
-    kernel: Rtnetlink, names: KernelNames, tables: tuple[int, ...], rule_priorities: range
+    kernel: Rtnetlink, names: KernelNames, tables: tuple[int, ...], rule_priorities: Container[int]
 ) -> None:
     """Removes a node's routes from these routing tables, and with the last routes there the routing rules."""
     routes = [

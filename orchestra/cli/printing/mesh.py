@@ -41,7 +41,8 @@ def one_per_pair(members: Sequence[MemberData]) -> list[tuple[str, PathData]]:
 
 def kind_text(path: PathData) -> str:
     """Returns the kind of a path in words."""
-    words = {"lan": "LAN", "nat": "through NAT", "relayed": f"relayed by {path['relay']}", "none": "DOWN"}
+    relays = " and ".join(filter(None, (path["relay"], path.get("secondRelay"))))
+    words = {"lan": "LAN", "nat": "through NAT", "relayed": f"relayed by {relays}", "none": "DOWN"}
     return words.get(path["kind"], path["kind"])
 
 

@@ -1,6 +1,6 @@
 """Converts the status of the WireGuard mesh to plain data, for `orchestra mesh status` and the dashboard."""
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
@@ -31,6 +31,7 @@ class PathData(TypedDict):
     latencyMs: float
     endpoint: str
     relay: str
+    secondRelay: NotRequired[str]
     carriesPods: bool
     problem: str
 
@@ -114,7 +115,7 @@ def _member_data(found: pb.MemberStatus) -> MemberData:
 
 
 def _path_data(path: mesh.Path) -> PathData:
-    return PathData(
+    data = PathData(
         member=path.member,
         kind=_KINDS.get(path.kind, "none"),
         latencyMs=path.latency_us / 1000,
@@ -123,3 +124,6 @@ def _path_data(path: mesh.Path) -> PathData:
         carriesPods=path.carries_pods,
         problem=path.problem,
     )
+    if path.second_relay:
+        data["secondRelay"] = path.second_relay
+    return data

@@ -52,6 +52,9 @@ PROBES = [
             is_reply=True, neighbours=[{"address": _PI}, {"address": _PC, "endpoint": "[2001:db8::7]:9"}]
         ),
         pb.Probe(is_reply=True, neighbours=[{"address": _PI}, {"address": _PC, **_LARGEST}]),
+        pb.Probe(
+            is_reply=True, neighbours=[{"address": _PI}], relayed=[{"address": _PC, "relay": 1, **_LARGEST}]
+        ),
     )
 ]
 
@@ -68,10 +71,10 @@ def mesh_members(data):
     plan = plan_mesh(pb.Mesh.FromString(data), "pi", _TOPOLOGY, _INTERFACE)
     assert _INTERFACE.ip not in plan.private_addresses | plan.public_addresses | plan.same_site_addresses
     assert not any(ip in _INTERFACE.network for ip in plan.private_addresses | plan.public_addresses)
-    for elements in re.findall(r"elements = \{(.*?)\};", guard_commands(_NAMES, plan)[-1], re.DOTALL):
+    for elements in re.findall(r"elements = \{(.*?)\};", guard_commands(_NAMES, plan, ())[-1], re.DOTALL):
         assert re.fullmatch(r"[0-9a-f:./, ]+", elements)
     list(wanted_routes(_NAMES, plan, 1))
-    wanted_rules(plan)
+    wanted_rules(_NAMES, plan, (), 32690)
     finder = PathFinder(plan, 0, random.Random(0))
     finder.due_probes(0)
     finder.wanted_peers(_EMPTY_DEVICE, 0)

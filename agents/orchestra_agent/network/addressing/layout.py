@@ -39,12 +39,11 @@ DNS_PORT: Final = 53
 # with Docker options reach the node's DNS server there.
 DOCKER_DNS: Final = IPv4Address("127.0.0.11")
 VXLAN_PORT: Final = 4789
-# The numbers of the mesh's two routing tables. `mesh/routes.py` explains them.
+# The numbers of the mesh's routing tables. `mesh/routes.py` explains them.
+RELAY_TABLE: Final = 206
 MESH_ONLY_TABLE: Final = 207
 BYPASSABLE_TABLE: Final = 208
-# The priorities of the mesh's routing rules. They are close to that of the main table (32766), so the rules
-# of other programs come first.
-MESH_RULE_PRIORITIES: Final = range(32700, 32705)
+MESH_TABLES: Final = (RELAY_TABLE, MESH_ONLY_TABLE, BYPASSABLE_TABLE)
 # The routing table and the priorities of the rules that `vpn/routes.py` explains. These rules come early, so
 # that no rule of another program routes a packet past them.
 VPN_UNCHECKED_TABLE: Final = 209
@@ -53,6 +52,16 @@ VPN_RULE_PRIORITIES: Final = range(100, 102)
 CLOSE_WAIT_SECONDS: Final = 3600
 # The maximum number of pod addresses on one node, however large its pod CIDR is. That many fit in a /22.
 PODS_MAX: Final = 1021
+
+
+class _MeshRulePriorities:
+    """The priorities that the mesh's routing rules may have. They move to stay ahead of other VPNs' rules."""
+
+    def __contains__(self, priority: object) -> bool:
+        return priority not in VPN_RULE_PRIORITIES
+
+
+MESH_RULE_PRIORITIES: Final = _MeshRulePriorities()
 
 
 @dataclass(frozen=True)

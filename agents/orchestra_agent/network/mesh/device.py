@@ -94,14 +94,19 @@ class WireGuardDevice:
         return kernel.link(self.name)
 
     def _control(self) -> Control:
-        # A node loads only the implementation that it uses.
-        if self.is_in_kernel:
-            from orchestra.linux.wireguard_kernel import KernelControl
+        return control_of(self.name, is_in_kernel=self.is_in_kernel)
 
-            return KernelControl(self.name)
-        from orchestra.linux.wireguard_userspace import UserspaceControl
 
-        return UserspaceControl(self.name)
+def control_of(name: str, *, is_in_kernel: bool) -> Control:
+    """Returns the interface to the WireGuard device with this name."""
+    # A node loads only the implementation that it uses.
+    if is_in_kernel:
+        from orchestra.linux.wireguard_kernel import KernelControl
+
+        return KernelControl(name)
+    from orchestra.linux.wireguard_userspace import UserspaceControl
+
+    return UserspaceControl(name)
 
 
 def _check_port_is_free(port: int) -> None:

@@ -4,15 +4,17 @@ The routes already send such packets into WireGuard. The table also drops them i
 a route or a routing rule, and it drops plaintext packets that claim to come from an encrypted peer.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from ipaddress import collapse_addresses, ip_network
 from typing import Final
 
 from orchestra.linux.ip import IpNetwork
+from orchestra.linux.routing_rules import Mark
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX, VPN_DEVICE_PREFIX, KernelNames
+from orchestra_agent.network.mesh import other_vpns
 from orchestra_agent.network.mesh.members import MeshPlan
-from orchestra_agent.network.mesh.routes import SSH_PORT
+from orchestra_agent.network.mesh.routes import SSH_PORT, TRANSIT_MARK
 from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 # The UDP port on which agents exchange probes, inside the tunnel.
@@ -21,12 +23,14 @@ PROBE_PORT: Final = 7073
 CHAIN: Final = "leaving"
 
 
-def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
-    """Returns the nft commands that replace the table."""
+def guard_commands(names: KernelNames, plan: MeshPlan, wireguard_ports: Collection[int]) -> list[str]:
+    """Returns the nft commands that replace the table. The ports are those of other WireGuard devices."""
     device = f'"{names.mesh_device}"'
     machines = map(ip_network, plan.private_addresses | plan.public_addresses | plan.same_site_addresses)
     tcp_ports = ", ".join(map(str, dict.fromkeys((SSH_PORT, *plan.control_ports))))
     to_own_pods = "\n".join(f"{family_keyword(each.version)} daddr {each} return" for each in plan.own_cidrs)
+    mark_transit = f"meta mark set meta mark | {TRANSIT_MARK:#x}"
+    of_other_vpns = "\n".join(f"{_has_mark(mark)} return" for mark in other_vpns.MARKS)
     table = f"""table inet {names.mesh_table} {{
     # The addresses that exist only behind the tunnel.
     {_sets("encrypted", (plan.cidr, *plan.encrypted_cidrs))}
@@ -34,6 +38,8 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     {_sets("machines", machines)}
     # The addresses that only the tunnel and this machine may reach.
     {_sets("closed", (plan.cidr, *plan.closed_cidrs))}
+    # The addresses behind the other members.
+    {_sets("peers", plan.peer_networks)}
     # This chain runs before connection tracking.
     chain arriving {{
         type filter hook prerouting priority -300;
@@ -48,9 +54,19 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     }}
     # A relay passes packets on unchanged, and may get them in the middle of a connection.
     chain from_mesh {{
-        # This spares most packets the route lookup.
+        # This spares most packets the lookup.
         {to_own_pods}
-        fib daddr oifname {device} notrack
+        ip daddr @peers4 notrack
+        ip6 daddr @peers6 notrack
+    }}
+    # This chain runs after wg-quick's, which overwrites marks (-150), and before DNAT (-100).
+    chain marking {{
+        type filter hook prerouting priority -110;
+        iifname {device} ct state untracked {mark_transit}
+        iifname "orch*" return
+        iifname "lo" return
+        ip daddr @machines4 {mark_transit}
+        ip6 daddr @machines6 {mark_transit}
     }}
     chain forwarded {{
         type filter hook forward priority 0;
@@ -70,6 +86,8 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
     }}
     chain {CHAIN} {{
         type filter hook postrouting priority 0;
+        # Tailscale tries all addresses of a peer, and must not choose a path through the mesh.
+        oifname {device} udp dport {other_vpns.TAILSCALE_PORT} {_has_mark(other_vpns.TAILSCALE_MARK)} drop
         oifname {device} return
         oifname "{POD_DEVICE_PREFIX}*" return
         oifname "lo" return
@@ -84,6 +102,11 @@ def guard_commands(names: KernelNames, plan: MeshPlan) -> list[str]:
         tcp dport {{ {tcp_ports} }} return
         tcp sport {{ {tcp_ports} }} return
         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} return
+        fib saddr type != local {_has_mark(Mark(TRANSIT_MARK, TRANSIT_MARK))} return
+        fib saddr type != local drop
+        {of_other_vpns}
+        udp sport {{ {", ".join(map(str, sorted({*other_vpns.PORTS, *wireguard_ports})))} }} return
+        udp dport {{ {", ".join(map(str, other_vpns.PORTS))} }} return
         drop
     }}
     }}"""
@@ -101,6 +124,10 @@ def firewall_matches(names: KernelNames) -> dict[str, list[str]]:
         "FORWARD": [f"-o {device}"],
         "OUTPUT": [f"-p udp -m udp --sport {MESH_PORT}", f"-o {device}"],
     }
+
+
+def _has_mark(mark: Mark) -> str:
+    return f"meta mark & {mark.mask:#x} == {mark.value:#x}"
 
 
 def _sets(name: str, networks: Iterable[IpNetwork]) -> str:

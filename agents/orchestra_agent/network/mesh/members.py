@@ -70,6 +70,7 @@ class MeshPlan(NamedTuple):
     # The pod CIDRs of the whole cluster, and those of this node.
     cluster_cidrs: tuple[IpNetwork, ...]
     own_cidrs: tuple[IpNetwork, ...]
+    service_cidrs: tuple[IpNetwork, ...]
     # The pod CIDRs whose packets must be encrypted.
     encrypted_cidrs: frozenset[IpNetwork]
     # If all traffic is encrypted: the cluster's pod ranges, which then accept nothing from the LAN.
@@ -80,13 +81,10 @@ class MeshPlan(NamedTuple):
         """This node's counterpart of `Peer.probe_address`."""
         return self.address + 1
 
-    def without_ipv6(self) -> "MeshPlan":
-        """Returns the plan without the IPv6 addresses of other machines."""
-        return self._replace(
-            private_addresses=frozenset(ip for ip in self.private_addresses if ip.version == 4),
-            public_addresses=frozenset(ip for ip in self.public_addresses if ip.version == 4),
-            same_site_addresses=frozenset(ip for ip in self.same_site_addresses if ip.version == 4),
-        )
+    @property
+    def peer_networks(self) -> frozenset[IpNetwork]:
+        """The destinations for which this node may be a relay."""
+        return frozenset(network for peer in self.peers for network in peer.networks)
 
 
 def nodes_on_mesh_address(mesh: pb.Mesh) -> set[str]:
@@ -104,7 +102,8 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         return None
     cidr = IPv4Network(mesh.cidr)
     cluster_cidrs = [ip_network(text) for text in topology.cluster.pod_cidrs]
-    reserved = [cidr, *cluster_cidrs, *(ip_network(each, False) for each in topology.cluster.service_cidrs)]
+    service_cidrs = [ip_network(text, strict=False) for text in topology.cluster.service_cidrs]
+    reserved = [cidr, *cluster_cidrs, *service_cidrs]
     on_mesh_address = nodes_on_mesh_address(mesh)
     # An invited node has no topology yet, and so the members' sites decide too.
     encrypted = topology.encrypted_nodes(name, on_mesh_address)
@@ -160,6 +159,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         control_ports=tuple(sorted({port for port in mesh.control_ports if 0 < port < 0xFFFF})),
         cluster_cidrs=tuple(cluster_cidrs),
         own_cidrs=tuple(pod_cidrs.get(name, ())),
+        service_cidrs=tuple(service_cidrs),
         encrypted_cidrs=frozenset(each for other in encrypted for each in pod_cidrs.get(other, ())),
         closed_cidrs=frozenset(cluster_cidrs if encrypts_all else ()),
     )

@@ -8,6 +8,7 @@ import contextlib
 import math
 import random
 import time
+from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Address, IPv4Network, ip_interface
 from typing import Final
 
@@ -21,7 +22,7 @@ from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.mesh import guard, keys, routes
+from orchestra_agent.network.mesh import guard, keys, other_vpns, routes
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
@@ -95,12 +96,17 @@ class NodeMesh(Actor):
         """The names of the nodes whose InternalIP is their mesh address."""
         return nodes_on_mesh_address(self._mesh)
 
-    def state(self) -> bytes:
-        """Returns the encoded `NodeState`, or b"" if this node is not a member."""
+    async def state(self, find_silent: Callable[[set[str]], Awaitable[set[str]]]) -> bytes:
+        """Returns the encoded `NodeState`, or b"" if this node is not a member.
+
+        `find_silent` takes names of nodes, and returns those with whose pods no packets pass.
+        """
         from orchestra_agent.network.mesh.path_report import describe_paths
 
-        if self._finder is None:
+        finder = self._finder
+        if finder is None:
             return b""
+        silent = await find_silent({each.tunnel.peer.name for each in finder.routes.values() if each.works})
         state = pb.NodeState(error=self.error, key_since=self._keys.since if self._keys else 0)
         if not self.error:
             state.implementation = (
@@ -108,7 +114,7 @@ class NodeMesh(Actor):
                 if self._device.is_in_kernel
                 else pb.NodeState.IMPLEMENTATION_USERSPACE
             )
-        state.paths.extend(describe_paths(self._finder, bool(self._context.settings.public_address)))
+        state.paths.extend(describe_paths(finder, bool(self._context.settings.public_address), silent))
         if self.error:
             for path in state.paths:
                 path.problem = f"{self._context.settings.name} has no WireGuard device: {self.error}"
@@ -253,12 +259,12 @@ class NodeMesh(Actor):
         if not is_assigned(str(plan.local_address)):
             # A route cannot have a source address that the machine lacks.
             plan = plan._replace(local_address=plan.address)
+        wireguard_ports = other_vpns.wireguard_ports()
         try:
-            # The kernel rejects IPv6 routes if IPv6 is turned off.
-            routes.sync_routes(names, plan if is_assigned("::1") else plan.without_ipv6(), link)
+            routes.sync_routes(names, plan, link, wireguard_ports, has_ipv6=is_assigned("::1"))
         finally:
             # If a route is missing, only the table keeps its packets from leaving in plaintext.
-            commands = guard.guard_commands(names, plan)
+            commands = guard.guard_commands(names, plan, wireguard_ports)
             if commands != self._guard_commands or not self._has_guard():
                 nftables.commit(commands)
                 self._guard_commands = commands

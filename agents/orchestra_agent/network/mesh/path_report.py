@@ -1,20 +1,40 @@
 """Describes a node's paths through the mesh for `orchestra mesh status`, `doctor` and the dashboard."""
 
-from typing import Final
+from collections.abc import Collection
+from ipaddress import IPv4Address
 
 from orchestra.objects.network.sites import MESH_PORT, is_private
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.mesh.members import MeshPlan, Peer
 from orchestra_agent.network.mesh.paths import PathFinder, Route
 
-# A relay can report any number, and the sum must fit into `Path.latency_us`.
-_LATENCY_US_MAX: Final = 60_000_000
 
+def describe_paths(
+    finder: PathFinder, has_public_address: bool, silent: Collection[str] = ()
+) -> list[pb.Path]:
+    """Returns the path to each peer.
 
-def describe_paths(finder: PathFinder, has_public_address: bool) -> list[pb.Path]:
-    """Returns the path to each peer. `has_public_address` means that the agent has --public-address."""
+    `has_public_address` means that the agent has --public-address. `silent` names the peers whose pod
+    addresses do not reply. Their paths are down, whatever the tunnels show.
+    """
     is_public = has_public_address or not is_private(finder.plan.local_address)
-    return [_describe(finder, route, is_public) for route in finder.routes.values()]
+    paths = [_describe(finder, route, is_public) for route in finder.routes.values()]
+    return [_without_pod_traffic(path) if path.kind and path.member in silent else path for path in paths]
+
+
+def _without_pod_traffic(path: pb.Path) -> pb.Path:
+    if path.relay:
+        relays = " and ".join(filter(None, (path.relay, path.second_relay)))
+        problem = (
+            f"packets between pods do not pass through {relays}: check that the nodes on this path run "
+            "the same version, and that no firewall there drops forwarded packets"
+        )
+    else:
+        problem = (
+            "the tunnel works, but packets between pods do not pass: run `sudo orchestra doctor` on both "
+            "nodes, and look for firewall rules or routes that cover the pods' addresses"
+        )
+    return pb.Path(member=path.member, carries_pods=path.carries_pods, problem=problem)
 
 
 def _describe(finder: PathFinder, route: Route, is_public: bool) -> pb.Path:
@@ -35,7 +55,9 @@ def _describe(finder: PathFinder, route: Route, is_public: bool) -> pb.Path:
         second_part = relay.neighbours.get(int(tunnel.peer.address), pb.Neighbour())
         path.kind = pb.Path.KIND_RELAYED
         path.relay = relay.peer.name
-        path.latency_us = round(relay.latency * 1e6) + min(second_part.latency_us, _LATENCY_US_MAX)
+        if (second_relay := finder.routes.get(IPv4Address(second_part.relay))) is not None:
+            path.second_relay = second_relay.tunnel.peer.name
+        path.latency_us = route.offer.latency_us
     else:
         path.problem = _problem(finder.plan, tunnel.peer, is_public)
     return path

@@ -9,7 +9,10 @@ agree on their path. They do so without negotiating, because both apply the same
 1. If probes through the direct tunnel are answered, the path is direct.
 2. Otherwise it leads through the member that has working tunnels to both, with the least cost. Both nodes
    take the costs of the two tunnels from that member's replies, so they see the same numbers.
-3. If there is no such member, the path stays as it is. The peer's agent may just be restarting, and its
+3. Otherwise it leads through two relays: a member with a working tunnel to this node, and that member's
+   relay to the peer by rule 2. Again the least cost wins. All four nodes agree, because a part of a shortest
+   path is a shortest path, if a tunnel has the same cost in both directions.
+4. If there are no such members, the path stays as it is. The peer's agent may just be restarting, and its
    WireGuard device then keeps using the present path.
 """
 
@@ -36,18 +39,26 @@ _KEEPALIVE_SECONDS: Final = 25
 # After a peer has announced its rotation, the device is read this often for this long, to see the handshake.
 _ROTATION_POLL_SECONDS: Final = 0.03
 _ROTATION_WAIT_SECONDS: Final = 3.0
+# A relay can report any number, and sums of them must fit into the fields of the messages.
+_REPORTED_MAX: Final = 60_000_000
 
 
 class Offer(NamedTuple):
     """A member that can relay to a peer. The best offer is the least one."""
 
+    # 1, or 2 if the member reaches the peer through a relay of its own.
+    relay_count: int
     cost_ms: int
-    # The relay's mesh address.
+    # The sum and the least of the relays' addresses. They break ties alike at both ends of the path.
+    tie_breakers: tuple[int, int]
+    # The mesh address of the first relay.
     relay: IPv4Address
     # When the relay has last had a reply from the peer.
     heard_at: float
     # The peer's endpoint as the relay sees it.
     endpoint: str
+    # The round-trip time of the whole path, for display.
+    latency_us: int
 
 
 class Route:
@@ -172,8 +183,38 @@ class PathFinder:
             for address in {int(tunnel.peer.address), *probe.wanted[:MESH_MEMBERS_MAX]}:
                 other = self.routes.get(IPv4Address(address))
                 if other is not None and other.tunnel.is_up:
-                    reply.neighbours.append(_neighbour(other.tunnel, now))
+                    reply.neighbours.append(self._neighbour(other.tunnel, now))
+                elif other is not None and (relayed := self._relayed_neighbour(other, now)) is not None:
+                    reply.relayed.append(relayed)
         return reply, tunnel.is_down
+
+    def _neighbour(self, tunnel: Tunnel, now: float) -> pb.Neighbour:
+        # Both ends of a tunnel announce the cost that the one with the lower address has measured.
+        cost_ms = tunnel.cost_ms
+        as_peer_sees_it = tunnel.neighbours.get(int(self.plan.address))
+        if as_peer_sees_it is not None and tunnel.peer.address < self.plan.address:
+            cost_ms = as_peer_sees_it.cost_ms
+        return pb.Neighbour(
+            address=int(tunnel.peer.address),
+            cost_ms=cost_ms,
+            endpoint=str(tunnel.state.endpoint or ""),
+            age_ms=round((now - tunnel.replied_at) * 1000),
+            latency_us=round(tunnel.latency * 1e6),
+        )
+
+    def _relayed_neighbour(self, route: Route, now: float) -> pb.Neighbour | None:
+        """Describes a peer that this node reaches through exactly one relay, and otherwise returns None."""
+        offer = route.offer
+        if offer is None or offer.relay_count > 1 or offer.relay not in self.routes:
+            return None
+        return pb.Neighbour(
+            address=int(route.tunnel.peer.address),
+            cost_ms=min(offer.cost_ms, _REPORTED_MAX),
+            endpoint=offer.endpoint,
+            age_ms=min(round((now - offer.heard_at) * 1000), _REPORTED_MAX),
+            latency_us=offer.latency_us,
+            relay=int(offer.relay),
+        )
 
     def _tunnels(self) -> Iterator[Tunnel]:
         return (route.tunnel for route in self.routes.values() if route.tunnel.key)
@@ -189,10 +230,22 @@ class PathFinder:
         for relay in self._tunnels():
             to_peer = relay.neighbours.get(int(peer.address))
             to_this_node = relay.neighbours.get(int(self.plan.address))
-            if to_peer is not None and to_this_node is not None and relay.peer.address != peer.address:
-                heard_at = relay.replied_at - to_peer.age_ms / 1000
-                cost_ms = to_peer.cost_ms + to_this_node.cost_ms
-                offers.append(Offer(cost_ms, relay.peer.address, heard_at, to_peer.endpoint))
+            if to_peer is None or to_this_node is None or relay.peer.address == peer.address:
+                continue
+            # The relay must reach this node directly, and the peer without this node.
+            if to_this_node.relay or to_peer.relay == int(self.plan.address):
+                continue
+            relays = [int(relay.peer.address), to_peer.relay] if to_peer.relay else [int(relay.peer.address)]
+            offer = Offer(
+                relay_count=len(relays),
+                cost_ms=to_peer.cost_ms + to_this_node.cost_ms,
+                tie_breakers=(sum(relays), min(relays)),
+                relay=relay.peer.address,
+                heard_at=relay.replied_at - to_peer.age_ms / 1000,
+                endpoint=to_peer.endpoint,
+                latency_us=min(round(relay.latency * 1e6) + to_peer.latency_us, _REPORTED_MAX),
+            )
+            offers.append(offer)
         return sorted(offers)
 
     def _choose_paths(self) -> bool:
@@ -267,13 +320,3 @@ class PathFinder:
         endpoints = (Endpoint.parse(offer.endpoint) for offer in self._offers(route.tunnel.peer))
         # Behind a symmetric NAT, each member sees another port, and none of them works for this node.
         return [each for each in dict.fromkeys(endpoints) if each is not None and not is_private(each.ip)][:2]
-
-
-def _neighbour(tunnel: Tunnel, now: float) -> pb.Neighbour:
-    return pb.Neighbour(
-        address=int(tunnel.peer.address),
-        cost_ms=tunnel.cost_ms,
-        endpoint=str(tunnel.state.endpoint or ""),
-        age_ms=round((now - tunnel.replied_at) * 1000),
-        latency_us=round(tunnel.latency * 1e6),
-    )

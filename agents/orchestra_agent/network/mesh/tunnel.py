@@ -103,7 +103,7 @@ class Tunnel:
         self.replied_at = now
         self._received_at = now
         self._tried_at.clear()
-        self.neighbours = {each.address: each for each in reply.neighbours}
+        self.neighbours = {each.address: each for each in (*reply.relayed, *reply.neighbours)}
         self._round_trips.append(now - sent_at)
         low, high = sorted((self.cost_ms, round(self.latency * 1000)))
         if high - low > _COST_STEP_MS and high > low * _COST_STEP_FACTOR:

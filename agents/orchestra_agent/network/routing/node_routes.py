@@ -109,6 +109,10 @@ class NodeRoutes:
         if self._checks is not None:
             self._checks.probe_now()
 
+    async def find_silent(self, nodes: set[str]) -> set[str]:
+        """Returns those of the nodes whose pods the mesh does not reach. It may take a second."""
+        return await self._checks.find_silent(nodes) if self._checks is not None else set()
+
     async def sync(self, layout: NetworkLayout | None) -> None:
         """Repairs the devices and writes the routes. The caller holds `layout_lock`.
 

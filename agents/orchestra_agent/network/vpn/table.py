@@ -133,7 +133,9 @@ def _rules(content: TableContent) -> Iterator[tuple[str, str]]:
     """Yields each rule with its chain, in order."""
     device = f'"{content.names.vpn_device}"'
     yield "passed", "meta priority set none accept"
-    yield MAIN_CHAIN, f"iifname {device} {_SET_MARK}"
+    # In between these chains, wg-quick's rules for a default route overwrite the mark of UDP packets.
+    for chain in (MAIN_CHAIN, "translated"):
+        yield chain, f"iifname {device} {_SET_MARK}"
     for family in content.families:
         yield from _family_rules(content, family, device)
     yield MAIN_CHAIN, f"iifname {device} drop"

@@ -79,7 +79,7 @@ class UsageReporter:
                 report.volumes.extend(await meter.volumes.usage_of(request.volumes))
             elif request.mesh:
                 mesh = parts.network.mesh.node.actor
-                report.mesh = b"" if mesh is None else mesh.state()
+                report.mesh = b"" if mesh is None else await mesh.state(parts.network.routes.find_silent)
             elif request.HasField("routes"):
                 report.routes.SetInParent()
                 if (ingress := parts.ingress.actor) is not None:

@@ -52,6 +52,9 @@ def pair_that_needs(status: "MeshData", relay: str) -> tuple[str, str] | None:
     for member in status["members"]:
         for path in member["paths"]:
             relays = direct[member["name"]] & direct.get(path["member"], set())
+            if relay in (path["relay"], path.get("secondRelay")) and not relays:
+                # No single member reaches both nodes.
+                relays = {relay}
             if path["kind"] == "relayed" and path["carriesPods"] and relays == {relay}:
                 return member["name"], path["member"]
     return None

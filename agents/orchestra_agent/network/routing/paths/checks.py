@@ -17,7 +17,7 @@ import asyncio
 import itertools
 import random
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -169,6 +169,27 @@ class PathChecks:
         """Returns the nodes that do not reply, although they are ready or have replied before."""
         silent = (state for state in self._suspects.values() if state.is_replying is False)
         return {state.path.node for state in silent if state.has_ever_replied or state.was_ready}
+
+    async def find_silent(self, nodes: Collection[str]) -> set[str]:
+        """Returns those of the nodes to which an encrypted path does not reply.
+
+        It probes the paths that are new or have lost a probe, and so may take a second.
+        """
+        doubtful = [
+            state
+            for cidr, state in self._states.items()
+            if state.path.is_encrypted
+            and state.path.node in nodes
+            and (not state.is_replying or cidr in self._suspects)
+        ]
+        probed = [state.path for state in doubtful[:_URGENT_PATHS_MAX]]
+        silent = {state.path.node for state in doubtful[_URGENT_PATHS_MAX:] if not state.is_replying}
+        if probed:
+            results = await self.prober.quick_check(probed)
+            silent |= {
+                path.node for path, has_replied in zip(probed, results, strict=True) if not has_replied
+            }
+        return silent
 
     def probe_now(self) -> None:
         """Probes many paths at once, because there is a sign that some node has become unreachable."""

@@ -19,6 +19,8 @@ from orchestra_agent.network.mesh.members import plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 
 PUBLIC, CONE, SYMMETRIC = "public", "cone", "symmetric"
+# Linux's NAT, which gives each machine its own source port again if no other uses it for that destination.
+PRESERVING = "preserving"
 
 
 @dataclass
@@ -29,9 +31,11 @@ class Site:
     delay: float = 0.01
     loss: float = 0.0
     is_cut: bool = False
-    # The router's public port for a machine (and with symmetric NAT, a destination), and the open flows.
+    # The router's public port for a machine (and except with CONE, a destination), and the open flows.
     ports: dict = field(default_factory=dict)
     flows: dict = field(default_factory=dict)
+    # The machine to which the router forwards each public port.
+    forwarded: dict = field(default_factory=dict)
 
 
 @dataclass(eq=False)
@@ -81,6 +85,13 @@ class Internet:
 
     def _new_address(self) -> IPv4Address:
         return IPv4Address("198.51.100.0") + next(self._numbers) % 256
+
+    def forward_port(self, name: str, public_port: int) -> None:
+        """Call it before the agents start."""
+        machine = self.machines[name]
+        machine.site.forwarded[public_port] = machine
+        if public_port != MESH_PORT:
+            machine.member.endpoints.insert(0, f"{machine.site.address}:{public_port}")
 
     def start_agent(self, name: str) -> None:
         machine = self.machines[name]
@@ -164,14 +175,18 @@ class Internet:
         receiver = next((each for each in neighbours if each.member.local_address == str(to.ip)), None)
         if receiver is None:
             if site.kind != PUBLIC:
-                fresh = MESH_PORT if site.kind == CONE and not site.ports else 20000 + next(self._numbers)
-                port = site.ports.setdefault((sender, to) if site.kind == SYMMETRIC else sender, fresh)
+                is_free = not site.ports if site.kind == CONE else (MESH_PORT, to) not in site.flows
+                fresh = MESH_PORT if is_free and site.kind != SYMMETRIC else 20000 + next(self._numbers)
+                port = site.ports.setdefault(sender if site.kind == CONE else (sender, to), fresh)
                 site.flows[port, to] = sender
                 source = Endpoint(site.address, port)
             other = next((each for each in self.sites.values() if each.address == to.ip), None)
             if other is None or site.is_cut or other.is_cut:
                 return None
             receiver = other.flows.get((to.port, source))
+            if receiver is None and to.port in other.forwarded:
+                receiver = other.flows[to.port, source] = other.forwarded[to.port]
+                other.ports[receiver, source] = to.port
             if other.kind == PUBLIC:
                 receiver = next(each for each in self.machines.values() if each.site is other)
         is_accepted = (

@@ -14,7 +14,7 @@ const { div, p, span } = tags;
 /**
  * These types are those of `orchestra/objects/findings/mesh_status.py`.
  * @typedef {{ member: string, kind: string, latencyMs: number, endpoint: string, relay: string,
- *   carriesPods: boolean, problem: string }} Path
+ *   secondRelay?: string, carriesPods: boolean, problem: string }} Path
  * @typedef {{ name: string, site: string, address: string, localAddress: string, status: string,
  *   implementation: string, keySince: number, paths: Path[] }} Member
  * @typedef {{ message: string, advice: string, isFailure: boolean }} Finding
@@ -61,9 +61,10 @@ function pathsOf(members) {
 }
 
 /** @param {Path & { from: string }} path */
-function pathRow({ from, member, kind, relay, latencyMs, endpoint, carriesPods }) {
+function pathRow({ from, member, kind, relay, secondRelay, latencyMs, endpoint, carriesPods }) {
   let shown = badge("WELL", KINDS[kind] ?? kind);
-  if (kind === "relayed") shown = badge("WELL", `Relayed by ${relay}`);
+  const relays = secondRelay ? `${relay} and ${secondRelay}` : relay;
+  if (kind === "relayed") shown = badge("WELL", `Relayed by ${relays}`);
   if (kind === "none") shown = badge(carriesPods ? "BAD" : "IDLE", "Down");
   const time = kind === "none" ? "–" : latencyMs < 1 ? "< 1 ms" : latency(latencyMs / 1000);
   return [`${from} ↔ ${member}`, shown, time, endpoint || "–", carriesPods ? "Yes" : "No"];
