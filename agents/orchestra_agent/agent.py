@@ -20,6 +20,7 @@ from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.daemon.tree import start_tree
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
+from orchestra_agent.network.mesh.membership import registered_address
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.damaged_files import move_damaged_files
@@ -85,6 +86,7 @@ class Agent:
                 former=stored.address,
                 idle=none_running,
                 mesh_file=settings.data_dir / MESH_FOLDER / MESH_ADDRESS_FILE,
+                registered=await asyncio.to_thread(registered_address, settings, stored.network),
             )
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.

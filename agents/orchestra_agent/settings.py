@@ -22,7 +22,7 @@ class AgentSettings:
     data_dir: Path
     # The node's IP address. With "", the agent uses the source address of its route to the masters.
     address: str = "127.0.0.1"
-    # The address at which other sites reach this machine, as IP or IP:PORT, if that differs from `address`.
+    # The address at which other sites reach this machine, as HOST or HOST:PORT, if it is not `address`.
     public_address: str = ""
     # The loopback HOST:PORT of a master on this machine, or "". It is dialled before `masters`, but does not
     # determine the node's address.

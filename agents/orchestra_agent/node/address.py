@@ -1,7 +1,8 @@
 """Finds the node's IP address (its InternalIP), and follows changes of the machine's addresses and routes.
 
-Unless the user sets an address, it is the source address of the route to the masters. If another site of the
-cluster uses the same private range, it is instead the node's address in the mesh.
+Unless the user sets an address, it is the source address of the route to the masters, not counting a VPN that
+merely carries all traffic. If another site of the cluster uses the same private range, it is instead the
+node's address in the mesh.
 
 Source: rtnetlink(7); ipv6(7) and RFC 5014 for the choice between stable and temporary IPv6 addresses.
 """
@@ -10,17 +11,20 @@ import asyncio
 import contextlib
 import errno
 import ipaddress
+import os
 import socket
 from collections.abc import AsyncIterator, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
+from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
+from orchestra.linux.routing_rules import RULE_CHANGES
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra_agent.node.uplink import OUTSIDE
+from orchestra_agent.node.tunnels import OUTSIDE, device_past_tunnel
 from orchestra_agent.node.uplink import describe as describe_uplink
 
 log = get_logger("agent.address")
@@ -50,28 +54,44 @@ def is_assigned(address: str) -> bool:
     return True
 
 
-def source_address(masters: Sequence[str]) -> str:
+def source_address(masters: Sequence[str], registered: str = "") -> str:
     """Returns this machine's source address for the first master to which it has a route, or "". It blocks.
 
+    It looks past a VPN that merely carries all traffic. `registered` is as in `NodeAddress`.
     Connecting a datagram socket consults the routing table and sends nothing. Only DNS requests are sent.
     """
+    # A VPN's address serves only if no other route leads to a master.
+    last_resort = ""
     for master in masters:
         if master.startswith("unix:"):
             return LOOPBACK
-        host = master.rpartition(":")[0]
-        with contextlib.suppress(OSError, ValueError):
-            # The route to this port is never the mesh, whose source is not the machine's own address.
-            for family, kind, protocol, _, address in socket.getaddrinfo(
-                host.strip("[]"), MESH_PORT, type=socket.SOCK_DGRAM
-            ):
-                found = _source(family, kind, protocol, address)
-                if found:
-                    return found
-    return ""
+        for family, address in _socket_addresses(master):
+            found = _source(family, address)
+            if not found:
+                continue
+            destination = ipaddress.ip_address(str(address[0]).partition("%")[0])
+            device = device_past_tunnel(ipaddress.ip_address(found), destination, registered)
+            if device is None:
+                return found
+            if own := device and _source(family, address, device):
+                return own
+            last_resort = last_resort or found
+    return last_resort
 
 
-def _source(family: int, kind: int, protocol: int, address: tuple[object, ...]) -> str:
-    with contextlib.suppress(OSError), socket.socket(family, kind, protocol) as probe:
+def _socket_addresses(master: str) -> list[tuple[int, tuple[object, ...]]]:
+    host = master.rpartition(":")[0].strip("[]")
+    try:
+        found = socket.getaddrinfo(host, MESH_PORT, type=socket.SOCK_DGRAM)
+    except (OSError, ValueError):
+        return []
+    return [(family, address) for family, _, _, _, address in found]
+
+
+def _source(family: int, address: tuple[object, ...], device: str = "") -> str:
+    with contextlib.suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+        if device:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, os.fsencode(device))
         if family == socket.AF_INET6:
             # Prefer a stable address to a temporary one, which changes every day.
             with contextlib.suppress(OSError):
@@ -85,7 +105,7 @@ def _source(family: int, kind: int, protocol: int, address: tuple[object, ...]) 
 
 @contextlib.contextmanager
 def _address_changes(changed: asyncio.Event) -> Iterator[None]:
-    """Sets the event whenever an address or a route of the machine changes, during a `with` block."""
+    """Sets the event whenever an address, a route or a routing rule changes, during a `with` block."""
 
     def notified(message: bytes) -> None:
         # A master on this machine may hold a virtual IP, at which clients reach the API. It renews that
@@ -96,7 +116,7 @@ def _address_changes(changed: asyncio.Event) -> Iterator[None]:
     with contextlib.ExitStack() as stack:
         try:
             stack.enter_context(
-                netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES, notified)
+                netlink.notifications(netlink.ROUTE, ADDRESS_CHANGES | ROUTE_CHANGES | RULE_CHANGES, notified)
             )
         except OSError as error:
             log.warning("the kernel does not notify of address changes: polling", why=error, poll_s=_POLL_S)
@@ -110,7 +130,7 @@ class NodeAddress:
     `former` is the node's address before the agent restarted. `idle` means that no container from before that
     restart is still running. If an idle node finds no address at startup, it falls back to 127.0.0.1 after
     20 s, so that its pods can run. `mesh_file` is the file that has the node's mesh address while that is
-    its InternalIP.
+    its InternalIP. `registered` is the machine's own address in the list of the mesh's members, or "".
     """
 
     def __init__(
@@ -121,7 +141,9 @@ class NodeAddress:
         *,
         idle: bool = True,
         mesh_file: Path | None = None,
+        registered: str = "",
     ) -> None:
+        self.registered = registered
         self._mesh_file = mesh_file
         # The node's address in the mesh if that is its InternalIP, and otherwise "".
         self.mesh_address = ""
@@ -179,16 +201,25 @@ class NodeAddress:
         """Returns the address to use, or "" if the machine has none."""
         if self._configured:
             return self._configured if is_assigned(self._configured) else ""
-        found = await asyncio.to_thread(source_address, self._masters)
+        found = await asyncio.to_thread(source_address, self._masters, self.registered)
         if found and found == self.mesh_address:
             # A master on this machine advertises the mesh address, so another route has to be looked up.
-            found = await asyncio.to_thread(source_address, [*self._remote_masters(), f"{OUTSIDE}:0"])
+            found = await asyncio.to_thread(
+                source_address, [*self._remote_masters(), self._outside()], self.registered
+            )
         if found:
             return found
         # No route to a master, or no DNS: keep the previous address if the machine still has it. But `local`
         # also starts as 127.0.0.1 if no address is known, which must not count as a previous address.
         is_placeholder = self.local == LOOPBACK and not self._on_loopback
-        return self.local if not is_placeholder and is_assigned(self.local) else ""
+        if not is_placeholder and is_assigned(self.local) and not (self._on_loopback and self.registered):
+            return self.local
+        # A member of the mesh needs no route to the masters, which may even have another IP family.
+        return await asyncio.to_thread(source_address, [self._outside()]) if self.registered else ""
+
+    def _outside(self) -> str:
+        """Returns a HOST:PORT to which only the default route of the machine's IP family leads."""
+        return host_port(str(OUTSIDE[6 if ":" in self.registered else 4]), 0)
 
     def _remote_masters(self) -> list[str]:
         return [each for each in self._masters if each.rpartition(":")[0] != self.mesh_address]

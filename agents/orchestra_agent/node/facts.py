@@ -15,6 +15,7 @@ import orchestra
 from orchestra.base.errors import OrchestraError
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.images.oci.labels import VARIANT
+from orchestra.objects.network.sites import is_dns_name
 from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL
 from orchestra.objects.pods.resources import amount_of
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
@@ -136,10 +137,13 @@ def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
 
 
 def addresses(name: str, address: str, external: Iterable[str] = ()) -> list[core.NodeAddress]:
-    """Returns the Node's status.addresses."""
+    """Returns the Node's status.addresses. `external` has IP addresses and DNS names."""
     return [
         core.NodeAddress(type="InternalIP", address=address),
-        *(core.NodeAddress(type="ExternalIP", address=each) for each in dict.fromkeys(external)),
+        *(
+            core.NodeAddress(type="ExternalDNS" if is_dns_name(each) else "ExternalIP", address=each)
+            for each in dict.fromkeys(external)
+        ),
         core.NodeAddress(type="Hostname", address=name),
     ]
 

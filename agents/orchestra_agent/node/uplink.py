@@ -3,14 +3,13 @@
 import contextlib
 import socket
 import time
-from ipaddress import IPv4Address, ip_address
+from ipaddress import ip_address
 from typing import Final
 
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.node.tunnels import OUTSIDE, full_tunnel, physical_route
 
-# An address in a range for documentation, which only a default route leads to. Nothing is sent to it.
-OUTSIDE: Final = IPv4Address("192.0.2.255")
 _DISCARD_PORT: Final = 9
 # How often the ARP table is read while the router's entry is being resolved, and the pause before each read.
 _RESOLVE_READS: Final = 10
@@ -32,11 +31,19 @@ def describe(address: str, public_address: str = "", *, resolve: bool = True) ->
         if own is None:
             return uplink
         uplink.interface = f"{ip}/{own.prefix_length}"
-        hop = kernel.next_hop(OUTSIDE)
-        if hop is not None and hop.link == own.link and hop.router is not None:
-            router = str(hop.router)
+        uplink.has_full_tunnel = any(full_tunnel(kernel, each) not in (0, own.link) for each in OUTSIDE)
+        if router := _router(kernel, own.link):
             uplink.router_mac = _mac_of(router) or (_resolve(router) if resolve else b"")
     return uplink
+
+
+def _router(kernel: Rtnetlink, link: int) -> str:
+    """Returns the IPv4 address of the default router if it is on this device, and otherwise ""."""
+    if full_tunnel(kernel, 4):
+        route = physical_route(kernel, 4)
+        return str(route.via or "") if route is not None and route.link == link else ""
+    hop = kernel.next_hop(OUTSIDE[4])
+    return str(hop.router or "") if hop is not None and hop.link == link else ""
 
 
 def _mac_of(neighbour: str) -> bytes:

@@ -26,13 +26,13 @@ def valid_name(name: str) -> str:
 
 
 def valid_public_address(value: str) -> str:
-    from orchestra.objects.network.sites import public_host
+    from orchestra.objects.network.sites import ENDPOINT_SYNTAX, public_host
 
     try:
         if value:
             public_host(value)
     except ValueError:
-        raise UsageError(f'--public-address must be IP or IP:PORT, not "{value}"') from None
+        raise UsageError(f'--public-address must be {ENDPOINT_SYNTAX}, not "{value}"') from None
     return value
 
 
@@ -186,8 +186,9 @@ FLAGS = (
     Flag("address", "The node's address (default: the local address of its connection to the master)."),
     Flag(
         "public-address",
-        "The IP address at which other sites reach this machine through NAT, as for a cloud VM. It becomes "
-        "the node's ExternalIP. Give IP:PORT if another UDP port is forwarded to WireGuard's port 7072.",
+        "The IP address or DNS name at which other sites reach this machine through NAT, as for a cloud VM "
+        "or with dynamic DNS. It becomes the node's ExternalIP or ExternalDNS. Add :PORT if another UDP port "
+        "is forwarded to WireGuard's port 7072.",
         check=valid_public_address,
     ),
     Flag(

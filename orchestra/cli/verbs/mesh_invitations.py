@@ -73,7 +73,7 @@ def _request(session: Session) -> int:
         public_address = sites.parse_endpoint(options.public_address) if options.public_address else ""
     except ValueError:
         raise UsageError(
-            f'--public-address takes an IP address or IP:PORT, got "{options.public_address}"'
+            f'--public-address takes {sites.ENDPOINT_SYNTAX}, got "{options.public_address}"'
         ) from None
     data_dir = Path(options.data_dir)
     with _explain_errors(data_dir):
@@ -164,7 +164,8 @@ REQUEST: Final = Command(
         _DATA_DIR,
         Flag("address", "The machine's own IP address (default: that of its default route)."),
         Flag(
-            "public-address", "The address at which other sites reach a machine behind NAT (IP or IP:PORT)."
+            "public-address",
+            "The IP address or DNS name at which other sites reach a machine behind NAT (HOST or HOST:PORT).",
         ),
     ),
     "sudo orchestra mesh request --public-address 203.0.113.5",

@@ -63,6 +63,12 @@ def _port_advice(gateway: pb.Gateway) -> str:
             f"its own network. For other networks, forward UDP port {VPN_PORT} from your router to that "
             "node, and set the router's public name with `orchestra vpn gateway --endpoint HOST`."
         )
+    if ":" in host:
+        return (
+            f"Only clients that have IPv6 reach the gateway, because the node {gateway.node} is dialled at "
+            f"{host}. UDP port {port} must be open there, also in a router's firewall. For other clients, "
+            "choose an IPv4 address with `orchestra vpn gateway --node NODE --endpoint HOST`."
+        )
     if port != str(VPN_PORT):
         return f"UDP port {port} of {host} must be forwarded to port {VPN_PORT} of the node {gateway.node}."
     return f"UDP port {VPN_PORT} of {host} must be open, or be forwarded to the node {gateway.node}."

@@ -15,7 +15,7 @@ from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.network.route_revisions import SIGN_IN_REVISION
-from orchestra.objects.network.sites import SITE_LABEL, is_public
+from orchestra.objects.network.sites import SITE_LABEL, is_dns_name, is_public
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import ip_problem
@@ -35,8 +35,8 @@ class ProxyNode(NamedTuple):
     name: str
     # Its InternalIPs, the primary one first.
     addresses: tuple[str, ...]
-    # The addresses to publish in a status: its ExternalIPs, or else its InternalIPs. If the front
-    # `is_public`, these are only the ones that the internet routes, and so may be none.
+    # The addresses to publish in a status: its ExternalDNS names and ExternalIPs, or else its InternalIPs.
+    # If the front `is_public`, these are only names and what the internet routes, and so may be none.
     public_addresses: tuple[str, ...]
     # The port on the node's address that serves the front. It may differ from the port in the front's name.
     port: int
@@ -86,6 +86,8 @@ def _summarize(node: core.Node) -> _NodeSummary:
         )
         for wanted in ("InternalIP", "ExternalIP")
     )
+    names = (each.address for each in node.status.addresses if each.type == "ExternalDNS")
+    external = (*filter(is_dns_name, names), *external)
     # An agent puts its Orchestra version into kubeletVersion. A Node where that is empty has no agent.
     release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
     # Orchestra 0.3 and 0.4 have no proxy.
@@ -124,7 +126,11 @@ def _select_nodes(nodes: Mapping[str, _NodeSummary]) -> list[str]:
 def _with_only_public_addresses(status: FrontStatus) -> FrontStatus:
     """Leaves out the private addresses if there is a public one, which works for the clients of all sites."""
     nodes = tuple(
-        node._replace(public_addresses=tuple(filter(is_public, node.public_addresses)))
+        node._replace(
+            public_addresses=tuple(
+                each for each in node.public_addresses if is_public(each) or is_dns_name(each)
+            )
+        )
         for node in status.nodes
     )
     return (

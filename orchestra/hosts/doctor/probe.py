@@ -147,9 +147,9 @@ def identify(targets: "list[tuple[str, str, int, str]]") -> "list[str]":
 def _identify_one(protocol: str, address: str, number: int, token: str) -> str:
     answer = b""
     with contextlib.suppress(OSError):
-        family, kind, _, _, socket_address = socket.getaddrinfo(
-            address, number, type=_SOCKET_TYPES[protocol]
-        )[0]
+        found = socket.getaddrinfo(address, number, type=_SOCKET_TYPES[protocol])
+        # A router forwards ports only in IPv4, and its name may have an IPv6 address too.
+        family, kind, _, _, socket_address = min(found, key=lambda each: each[0] != socket.AF_INET)
         with socket.socket(family, kind) as sender:
             sender.settimeout(_IDENTIFY_SECONDS)
             sender.connect(socket_address)

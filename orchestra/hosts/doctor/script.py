@@ -47,8 +47,16 @@ has restic && case $(restic version 2>&1) in
 esac
 
 # The network. "address" lists the addresses of the default route's device first, and "own" lists all.
+# A VPN's device has no link layer. OpenVPN may replace the default route, and keep one to its server.
+default_route() {
+    { ip "$1" route show default; ip "$1" route show | grep ' via ' | grep -v ' proto 79' | head -n 20; } |
+        while read -r route; do
+            device=${route#* dev }
+            ip -o link show dev "${device%% *}" | grep -q link/none || { echo "$route"; break; }
+        done
+}
 for family in -4 -6; do
-    device=$(ip $family route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
+    device=$(default_route $family | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
     [ -n "$device" ] && ip -o $family address show dev "$device" scope global
 done | sed -n 's/.* inet6* \([^ /]*\).*/address \1/p'
 for address in $(hostname -I); do say address "$address"; done
@@ -56,7 +64,7 @@ ip -o address show scope global | sed -n 's/.* inet6* \([^ /]*\).*/own \1/p' | h
 # The routes to pods, whose devices are named orch*, are omitted.
 grep -v '^orch' /proc/net/route | head -n 1000 | each route
 # The MAC address of the default router, if the machine has talked to it.
-router=$(ip -4 route show default | sed -n '1s/.* via \([^ ]*\).*/\1/p')
+router=$(default_route -4 | sed -n '1s/.* via \([^ ]*\).*/\1/p')
 awk -v router="$router" '$1 == router && $4 != "00:00:00:00:00:00" { print "router_mac", $4 }' /proc/net/arp
 # In /proc/net, state 0A is a listening TCP socket, and 07 is an unconnected UDP socket.
 awk 'FILENAME ~ /tcp/ && $4 == "0A" { print "port tcp", $2 }

@@ -15,7 +15,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER, ROLES
-from orchestra.objects.network.sites import parse_endpoint
+from orchestra.objects.network.sites import public_host
 
 # The flags of each role that an inventory may not set, because the fleet sets them or relies on their
 # default.
@@ -202,10 +202,10 @@ def settings_of(role: str, host: InventoryHost, address: str) -> Settings:
     }
 
 
-def public_ip(agent_settings: Settings) -> str:
-    """Returns the IP address in an agent's --public-address, or "" if it has none."""
+def given_public_host(agent_settings: Settings) -> str:
+    """Returns the IP address or DNS name in an agent's --public-address, or "" if it has none."""
     try:
-        return host_and_port(parse_endpoint(str(agent_settings.get(PUBLIC_ADDRESS, ""))))[0]
+        return public_host(str(agent_settings.get(PUBLIC_ADDRESS, "")))
     except ValueError:
         return ""
 
@@ -220,7 +220,7 @@ def settings_across_sites(role: str, host: InventoryHost, address: str, installe
     if installed.mesh_address:
         # The address exists only while the mesh is up, and never changes.
         settings.pop(FOLLOW_ADDRESS, None)
-    public = public_ip(host.agent)
+    public = given_public_host(host.agent)
     if public and public != address:
         # kubectl verifies a master by the address that it has dialled.
         names = settings.get("tls-san") or []

@@ -21,7 +21,7 @@ from orchestra.hosts.fleet.plans import (
     Installation,
     Place,
     Settings,
-    public_ip,
+    given_public_host,
     settings_across_sites,
 )
 from orchestra.hosts.fleet.progress import FleetProgress
@@ -131,7 +131,7 @@ class RemoteHost:
         3. The address that `inspect` has detected on the machine (`facts.address`).
         """
         advertised = self.installed.address
-        for_other_sites = (self.installed.mesh_address, self.public_ip, self._installed_public_ip)
+        for_other_sites = (self.installed.mesh_address, self.public_host, self._installed_public_host)
         if self.facts.lacks_address(advertised) or advertised in for_other_sites:
             advertised = ""
         return self.host.address or advertised or self.facts.address
@@ -142,18 +142,18 @@ class RemoteHost:
         installed = self.installed
         if installed.mesh_address:
             return installed.mesh_address
-        is_public = installed.address and installed.address in (self.public_ip, self._installed_public_ip)
-        kept = self.public_ip if is_public else ""
+        is_public = installed.address and installed.address in (self.public_host, self._installed_public_host)
+        kept = self.public_host if is_public else ""
         return self.host.address or self.place.master_address or kept or self.own_address
 
     @property
-    def public_ip(self) -> str:
-        """The public IP address that NAT maps to the machine, or "" if none is known."""
-        return public_ip(self.host.agent) or self.installed.detected_address
+    def public_host(self) -> str:
+        """The public IP address or DNS name that NAT maps to the machine, or "" if none is known."""
+        return given_public_host(self.host.agent) or self.installed.detected_address
 
     @property
-    def _installed_public_ip(self) -> str:
-        return public_ip(self.installed.settings.get(AGENT, {}))
+    def _installed_public_host(self) -> str:
+        return given_public_host(self.installed.settings.get(AGENT, {}))
 
     @property
     def is_member(self) -> bool:
@@ -174,7 +174,7 @@ class RemoteHost:
         """
         installed = self.installed
         former = installed.address
-        is_outdated = self.facts.lacks_address(former) or former == self._installed_public_ip
+        is_outdated = self.facts.lacks_address(former) or former == self._installed_public_host
         return (
             installed.has_joined(MASTER)
             and former != self.address

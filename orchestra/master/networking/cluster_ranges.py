@@ -146,10 +146,8 @@ class MasterNetwork:
             addresses.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
         # The primary IP family must be that of the master's address, which is an endpoint of the Service
-        # `kubernetes`. If that family is IPv6 and the machine has IPv4 too, the cluster is dual-stack.
-        ip_versions = [4]
-        if addresses and ":" in addresses[0]:
-            ip_versions = list(dict.fromkeys(ip_address(each).version for each in addresses))
+        # `kubernetes`. Pods get IPv4 even if this machine has none, because nodes that join later may.
+        ip_versions = [6, 4] if addresses and ":" in addresses[0] else [4]
         async with machine_networks.range_choice_lock():
             others = [
                 block

@@ -8,6 +8,8 @@ from functools import cache
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
 
+from orchestra.objects.names import SUBDOMAIN_LENGTH_MAX, dns_label
+
 # The Node label that names the node's site.
 SITE_LABEL: Final = "orchestra.dev/site"
 # The Node annotation in which the masters record how the node's machine is connected.
@@ -23,6 +25,10 @@ MESH_KEY: Final = b"/orchestra/mesh"
 MESH_PORT: Final = 7072
 # The most machines in a mesh. Each of them has a tunnel to all others.
 MESH_MEMBERS_MAX: Final = 500
+# What `parse_endpoint` accepts, for error messages.
+ENDPOINT_SYNTAX: Final = (
+    "an IP address or a full DNS name, with an optional port, such as 203.0.113.5 or home.example.org:4000"
+)
 
 # The `is_private` of `ipaddress` cannot be used: it omits carrier-grade NAT, and includes the ranges for
 # documentation.
@@ -57,27 +63,34 @@ def parse_encryption(text: str) -> str:
     return text
 
 
-def parse_endpoint(text: str) -> str:
-    """Returns IP or IP:PORT as IP:PORT, or [IP]:PORT for IPv6, by default with MESH_PORT.
+def is_dns_name(host: str) -> bool:
+    """Returns whether a text is a DNS name in lower case with at least two labels."""
+    labels = host.split(".")
+    # A name whose last label begins with a digit is a mistyped IP address.
+    has_domain = len(labels) > 1 and labels[-1][:1].isalpha()
+    return has_domain and len(host) <= SUBDOMAIN_LENGTH_MAX and not any(map(dns_label, labels))
 
-    Raises: ValueError.
+
+def parse_endpoint(text: str) -> str:
+    """Returns HOST or HOST:PORT as HOST:PORT, by default with MESH_PORT. Raises: ValueError.
+
+    HOST is a DNS name or an IP address. In the result, an IPv6 address is in brackets.
     """
     host = text
     port = str(MESH_PORT)
     if "]:" in text or text.count(":") == 1:
         host, _, port = text.rpartition(":")
+    if not port.isdecimal() or not 0 < int(port) < 65536:
+        raise ValueError("must have a port from 1 to 65535")
+    name = host.lower().removesuffix(".")
+    if is_dns_name(name):
+        return f"{name}:{int(port)}"
     ip = ip_address(host.removeprefix("[").removesuffix("]"))
-    if (
-        "%" in host
-        or ip.is_unspecified
-        or ip.is_multicast
-        or not port.isdecimal()
-        or not 0 < int(port) < 65536
-    ):
-        raise ValueError("must be an IP address with an optional port, such as 203.0.113.5:7072")
+    if "%" in host or ip.is_unspecified or ip.is_multicast:
+        raise ValueError(f"must be {ENDPOINT_SYNTAX}")
     return f"{ip}:{int(port)}" if ip.version == 4 else f"[{ip}]:{int(port)}"
 
 
 def public_host(public_address: str) -> str:
-    """Returns the IP address in a text that `parse_endpoint` accepts. Raises: ValueError."""
+    """Returns the IP address or DNS name in a text that `parse_endpoint` accepts. Raises: ValueError."""
     return parse_endpoint(public_address).rpartition(":")[0].strip("[]")

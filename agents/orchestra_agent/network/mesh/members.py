@@ -225,4 +225,6 @@ def _endpoints(member: pb.Member, is_same_site: bool, interface: Interface) -> t
     endpoints += [each for each in at_local if not is_private(each.ip) or each.ip in interface.network]
     # Routers may connect the private networks of two sites. That is only a last resort, because trying an
     # address that is usually unreachable would slow hole punching down.
-    return tuple(dict.fromkeys(endpoints or at_local))
+    if not endpoints and not member.endpoints:
+        return tuple(at_local)
+    return tuple(dict.fromkeys(endpoints))

@@ -1,6 +1,7 @@
 """The node's membership in the mesh: its invitation, and the nodes whose traffic it must encrypt."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Factory, OnDemand
@@ -12,14 +13,40 @@ from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
+from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
+    from orchestra.pb.mesh_v1_pb2 import Mesh
     from orchestra_agent.network.mesh.node_mesh import NodeMesh
 
 log = get_logger("agent.mesh")
 
 # Makes the machine's iptables firewall accept packets. It takes an owner, and matches by built-in chain.
 AcceptInFirewall = Callable[[str, dict[str, list[str]]], None]
+
+
+def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
+    """Returns the machine's own address in its invitation or its saved list of members, or "". It blocks."""
+    folder = settings.data_dir / MESH_FOLDER
+    if not folder.exists():
+        return ""
+    from google.protobuf.message import DecodeError
+
+    from orchestra.pb import mesh_v1_pb2 as pb
+
+    lists = [each.object.mesh for each in wire.Orders.FromString(saved_topology).orders if each.object.mesh]
+    # `MeshMembership` warns of a list that cannot be read.
+    with suppress(OSError):
+        lists.insert(0, (folder / MESH_INVITATION_FILE).read_bytes())
+    for encoded in lists:
+        with suppress(DecodeError):
+            if address := _own_address_in(pb.Mesh.FromString(encoded), settings.name):
+                return address
+    return ""
+
+
+def _own_address_in(mesh: "Mesh", name: str) -> str:
+    return next((each.local_address for each in mesh.members if each.name == name), "")
 
 
 class MeshMembership:
@@ -107,5 +134,6 @@ class MeshMembership:
         except DecodeError as error:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
+        context.address.registered = _own_address_in(mesh, context.settings.name)
         self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {})
         await node.configure(mesh)

@@ -24,6 +24,7 @@ from orchestra_agent.network import devices
 from orchestra_agent.network.mesh import guard, keys, routes
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
+from orchestra_agent.network.mesh.endpoint_names import EndpointNames
 from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.probe_socket import ProbeSocket
@@ -84,6 +85,7 @@ class NodeMesh(Actor):
         self._is_configured = asyncio.Event()
         self._step_needed = asyncio.Event()
         self._repair_needed = asyncio.Event()
+        self._endpoint_names = EndpointNames(context.settings.data_dir, self._repair_needed.set)
 
     @property
     def public_keys(self) -> bytes:
@@ -109,6 +111,7 @@ class NodeMesh(Actor):
                 else pb.NodeState.IMPLEMENTATION_USERSPACE
             )
         state.paths.extend(describe_paths(self._finder, bool(self._context.settings.public_address)))
+        self._endpoint_names.explain(state.paths)
         if self.error:
             for path in state.paths:
                 path.problem = f"{self._context.settings.name} has no WireGuard device: {self.error}"
@@ -138,6 +141,7 @@ class NodeMesh(Actor):
         with netlink.notifications(netlink.ROUTE, groups, self._on_notification):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._repair())
+                tasks.create_task(self._endpoint_names.run())
                 await self._follow_paths()
 
     def close(self) -> None:
@@ -169,7 +173,8 @@ class NodeMesh(Actor):
         context = self._context
         try:
             interface = ip_interface(context.address.uplink.interface or context.address.local)
-            plan = plan_mesh(self._mesh, context.settings.name, context.topology, interface)
+            mesh = await self._endpoint_names.resolved(self._mesh)
+            plan = plan_mesh(mesh, context.settings.name, context.topology, interface)
             if plan is None:
                 await self._leave()
             else:
@@ -321,6 +326,9 @@ class NodeMesh(Actor):
 
     async def _apply_paths(self, finder: PathFinder) -> None:
         state, has_guard = await in_thread(lambda: (self._device.read(), self._has_guard()))
+        self._endpoint_names.look_up(
+            each.tunnel.peer for each in finder.routes.values() if not each.tunnel.is_up
+        )
         wanted = finder.wanted_peers(state, asyncio.get_running_loop().time())
         if peer_changes(state.peers, wanted):
             await in_thread(self._device.set_peers, wanted, state)

@@ -3,15 +3,17 @@
 It does no I/O.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv4Network, ip_address, ip_network
 from typing import Final
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
+from orchestra.control.agents.mesh.placement import location_of, site_of
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects import names
 from orchestra.objects.network.ranges import ClusterRanges
-from orchestra.objects.network.sites import is_private
+from orchestra.objects.network.sites import is_dns_name, is_private
 from orchestra.objects.network.wireguard import vpn
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import gives_pods_addresses
@@ -33,11 +35,32 @@ def _addresses(node: core.Node) -> list[Ip]:
 
 
 def public_address(node: core.Node) -> str:
-    """Returns an address of the node that the internet routes, or ""."""
-    return next((str(ip) for ip in _addresses(node) if not is_private(ip)), "")
+    """Returns the node's public IPv4 address, its public DNS name, its public IPv6 address, or ""."""
+    public = [ip for ip in _addresses(node) if not is_private(ip)]
+    if public and public[0].version == 4:
+        return str(public[0])
+    dns_names = (each.address for each in node.status.addresses if each.type == "ExternalDNS")
+    return next(filter(is_dns_name, dns_names), str(public[0]) if public else "")
 
 
-def default_node(nodes: Iterable[core.Node]) -> str:
+def _rank(node: core.Node, site_sizes: Counter[str]) -> tuple[int, ...]:
+    """Returns a sort key that puts first the node that most clients are likely to reach."""
+    host = public_address(node)
+    if not host:
+        return (3,)
+    is_given = any(each.address == host and each.type != "InternalIP" for each in node.status.addresses)
+    if is_dns_name(host):
+        return (1,)
+    if ":" not in host:
+        # A given address may be that of a router, which forwards only the port of the mesh.
+        return 0, is_given
+    # Every machine on a home network has a public IPv6 address, but the router's firewall blocks it. Such a
+    # machine has neighbours and an IPv4 router, and the other sites do not dial a master on it.
+    location = location_of(node)
+    return 2, not is_given, bool(location.router), site_sizes[site_of(node)], location.masters != host
+
+
+def default_node(nodes: Sequence[core.Node]) -> str:
     """Returns the ready node that suits best as the gateway. Raises: PreconditionFailed."""
     suitable = [
         node
@@ -52,7 +75,8 @@ def default_node(nodes: Iterable[core.Node]) -> str:
             "the VPN needs a ready node that has a pod network and whose agent runs as root: "
             "see `orchestra get nodes`"
         )
-    return min(suitable, key=lambda node: (not public_address(node), node.metadata.name)).metadata.name
+    site_sizes = Counter(map(site_of, nodes))
+    return min(suitable, key=lambda node: (_rank(node, site_sizes), node.metadata.name)).metadata.name
 
 
 def join_endpoint(host: str, port: int) -> str:

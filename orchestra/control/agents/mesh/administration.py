@@ -162,7 +162,7 @@ def _checked_invitation(request: pb.InviteRequest) -> tuple[placement.Location, 
     if not seen.interface:
         raise BadRequest("the invitation needs the machine's address with its prefix, such as 10.0.0.5/24")
     if request.uplink.public_address and not seen.endpoint:
-        raise BadRequest("the public address must be an IP address with an optional port")
+        raise BadRequest(f"the public address must be {sites.ENDPOINT_SYNTAX}")
     keys = members.parse_keys(request.uplink.mesh_keys)
     if keys is None:
         raise BadRequest("the invitation needs the machine's two WireGuard public keys")

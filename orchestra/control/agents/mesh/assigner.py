@@ -250,6 +250,9 @@ class SiteAssigner(Topology):
             is_in_mesh = self.mesh is not None and self.mesh.site_at(session.arrival.source, other_than="")
             if not is_in_mesh:
                 session.arrival = Arrival()
+        if before.has_full_tunnel and not uplink.has_full_tunnel:
+            # The connection may have been made through the VPN.
+            session.arrival = Arrival()
         self._update_later(session, 0)
         self._changed()
 

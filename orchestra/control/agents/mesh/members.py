@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from orchestra.base.addresses import host_port
 from orchestra.control.agents.mesh.placement import Location, is_same_lan, valid_endpoint
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.network import sites
@@ -101,7 +102,12 @@ def endpoints_of(location: Location) -> list[str]:
     """Returns the addresses at which other sites may reach a machine, the most reliable first."""
     address = location.address
     own = "" if address is None or sites.is_private(address) else str(address)
-    found = [location.endpoint, valid_endpoint(own), valid_endpoint(location.public)]
+    found = [location.endpoint, valid_endpoint(own)]
+    host, _, port = location.endpoint.rpartition(":")
+    if sites.is_dns_name(host) and location.public:
+        # For a peer that cannot resolve the name, and for agents of 0.6.0, which skip names.
+        found.append(host_port(location.public, int(port)))
+    found.append(valid_endpoint(location.public))
     return list(dict.fromkeys(filter(None, found)))
 
 

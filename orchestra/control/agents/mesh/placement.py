@@ -14,7 +14,13 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.names import label_value
-from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION, is_private, parse_endpoint
+from orchestra.objects.network.sites import (
+    SITE_LABEL,
+    UPLINK_ANNOTATION,
+    is_dns_name,
+    is_private,
+    parse_endpoint,
+)
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
@@ -25,6 +31,8 @@ PRIVATE_MASTERS: Final = "private"
 # A label's value has at most 63 characters. This leaves room for a number.
 _SITE_NAME_CHARS_MAX: Final = 56
 _MAC_BYTES: Final = 6
+# The longest part of the annotation is an endpoint with a DNS name.
+_WORD_CHARS_MAX: Final = 280
 
 
 class Location(NamedTuple):
@@ -38,7 +46,7 @@ class Location(NamedTuple):
     router: str = ""
     # The public IP address from which its connections arrive.
     public: str = ""
-    # The agent's flag --public-address, as IP:PORT.
+    # The agent's flag --public-address, as IP:PORT or NAME:PORT.
     endpoint: str = ""
     # Set if the machine shares a site with a master: that master's public address, or PRIVATE_MASTERS.
     masters: str = ""
@@ -50,7 +58,7 @@ class Location(NamedTuple):
     @classmethod
     def decode(cls, text: str) -> "Location":
         """Parses the annotation. A node can edit its own Node, so invalid parts are skipped."""
-        pairs = (word[:128].partition("=") for word in text.split()[:16])
+        pairs = (word[:_WORD_CHARS_MAX].partition("=") for word in text.split()[:16])
         found = cls(**{name: value for name, _, value in pairs if name in cls._fields})
         return found._replace(
             # The masters copy the site into the Node's label.
@@ -75,7 +83,9 @@ class Location(NamedTuple):
         if address is not None and not is_private(address):
             # A public IPv6 prefix is one LAN. A hoster shares a public IPv4 subnet among its customers.
             return str(address if address.version == 4 else self.network)
-        return self.public or self.endpoint.rpartition(":")[0].strip("[]") or self.masters
+        host = self.endpoint.rpartition(":")[0].strip("[]")
+        # A name cannot be compared with the public addresses of the network's other machines.
+        return self.public or ("" if is_dns_name(host) else host) or self.masters
 
 
 def _ip(text: str) -> Ip | None:
@@ -93,7 +103,7 @@ def _valid_interface(text: str) -> str:
 
 
 def valid_endpoint(text: str) -> str:
-    """Returns IP or IP:PORT as IP:PORT, or "" if it is invalid."""
+    """Returns HOST or HOST:PORT as HOST:PORT, or "" if it is invalid."""
     try:
         return parse_endpoint(text) if text else ""
     except ValueError:
@@ -142,6 +152,9 @@ def observe(
     if mesh is not None and source in mesh:
         return seen
     is_local = source == destination or source.is_loopback
+    if uplink.has_full_tunnel and not is_local and (seen.network is None or source not in seen.network):
+        # The source is that of the VPN, which may be anywhere.
+        return seen
     if not is_private(source):
         seen = seen._replace(public=str(source))
     if (

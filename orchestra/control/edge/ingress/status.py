@@ -34,7 +34,7 @@ from orchestra.control.edge.route_table import (
 from orchestra.control.edge.route_table.explanations import explain_overlap, path_for_message
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.objects.network.https import ACME_CHALLENGE_PATH
-from orchestra.objects.network.sites import is_public
+from orchestra.objects.network.sites import is_dns_name, is_public
 from orchestra.pb import core, networking
 from orchestra.store.informer import latest
 
@@ -85,13 +85,17 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
         if not each.nodes
     )
     is_across_sites = http.is_public or https.is_public
-    # The ports on which each node serves HTTP and HTTPS, by the node's ExternalIPs or else its InternalIPs.
+    # The ports on which each node serves HTTP and HTTPS, by the node's `public_addresses`.
     node_ports: dict[tuple[str, ...], list[int]] = {}
     for node in (*http.nodes, *https.nodes):
         if node.public_addresses or not is_across_sites:
             node_ports.setdefault(node.public_addresses, []).append(node.port)
     # Nodes have loopback addresses only in a local cluster, which runs entirely on one machine.
-    has_reachable_node = any(not ip_address(ip).is_loopback for addresses in node_ports for ip in addresses)
+    has_reachable_node = any(
+        is_dns_name(each) or not ip_address(each).is_loopback
+        for addresses in node_ports
+        for each in addresses
+    )
     if service is not None and has_reachable_node:
         for each in service.status.loadBalancer.ingress:
             if not is_across_sites or not each.ip or is_public(each.ip):
@@ -103,7 +107,11 @@ def common_report(http: FrontStatus, https: FrontStatus, service: core.Service |
             if len(ports) < required_count:
                 continue
             for address in addresses:
-                entry = status.loadBalancer.ingress.add(ip=address)
+                entry = status.loadBalancer.ingress.add()
+                if is_dns_name(address):
+                    entry.hostname = address
+                else:
+                    entry.ip = address
                 # List the ports only if they are not the standard ones.
                 if set(ports) != {80, 443}:
                     for port in sorted(set(ports)):

@@ -21,7 +21,7 @@ from orchestra.hosts.fleet.inventory.hosts import (
 from orchestra.hosts.services.layout import ROLES
 from orchestra.objects import names
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.network.sites import SITE_LABEL, parse_endpoint
+from orchestra.objects.network.sites import ENDPOINT_SYNTAX, SITE_LABEL, parse_endpoint
 from orchestra.objects.syntax.documents import read_documents
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Budget, TreeNode, Unreadable
@@ -161,7 +161,7 @@ def _public_address(node: TreeNode) -> str:
         parse_endpoint(text)
     except ValueError:
         raise InventoryError(
-            node.line, f'"{text}" is not a public address: write an IP address, or IP:PORT'
+            node.line, f'"{text}" is not a public address: write {ENDPOINT_SYNTAX}'
         ) from None
     return text
 

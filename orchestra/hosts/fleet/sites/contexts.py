@@ -12,7 +12,7 @@ from typing import Final
 from orchestra.base.addresses import API_PORT, host_and_port, host_port
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import LOCAL_MASTER
-from orchestra.objects.network.sites import is_public
+from orchestra.objects.network.sites import is_dns_name, is_public
 
 _DIAL_SECONDS: Final = 2.0
 
@@ -36,11 +36,17 @@ async def context_addresses(
         if remote is None or not remote.facts.address:
             addresses.append(address)
             continue
-        hosts = [remote.public_ip, remote.own_address if remote.installed.mesh_address else remote.address]
+        hosts = [remote.public_host, remote.own_address if remote.installed.mesh_address else remote.address]
         addresses += [host_port(host, API_PORT) for host in hosts if host]
     addresses = list(dict.fromkeys(filter(None, addresses)))
     answering = {each for each, answers in zip(addresses, await _dial(addresses), strict=True) if answers}
-    public = [each for each in addresses if is_public(host_and_port(each)[0])]
+    given = {each.public_host for each in fleet.remotes}
+    hosts_by_address = {each: host_and_port(each)[0] for each in addresses}
+    public = [
+        each
+        for each, host in hosts_by_address.items()
+        if is_public(host) or (is_dns_name(host) and host in given)
+    ]
     if not answering:
         remedy = (
             f"open TCP port {API_PORT} at {host_and_port(public[0])[0]}"

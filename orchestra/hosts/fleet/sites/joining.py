@@ -22,7 +22,7 @@ from orchestra.hosts.fleet.sites.status import path_problems, read_status
 from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import abbreviate_names
-from orchestra.objects.network.sites import is_public
+from orchestra.objects.network.sites import is_dns_name, is_public
 from orchestra.objects.pods.readiness import is_ready
 
 # How long the agents may take to find their paths, unless --timeout is shorter.
@@ -51,7 +51,8 @@ def reaches_directly(remote: RemoteHost, master: RemoteHost) -> bool:
     """Whether a host reaches the address that a master advertises, without the mesh."""
     if master.installed.mesh_address:
         return False
-    return remote.place.site == master.place.site or is_public(master.address)
+    is_public_name = is_dns_name(master.address) and master.address == master.public_host
+    return remote.place.site == master.place.site or is_public(master.address) or is_public_name
 
 
 @dataclass

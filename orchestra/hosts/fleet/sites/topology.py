@@ -19,7 +19,7 @@ from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose, RoleP
 from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding, abbreviate_names
-from orchestra.objects.network.sites import is_public, parse_endpoint
+from orchestra.objects.network.sites import is_dns_name, is_public, parse_endpoint, public_host
 
 # How many LANs test each public address, and how many private LANs are tested by all others. This keeps the
 # number of probes linear in the number of hosts.
@@ -133,12 +133,20 @@ def _is_direct(host: SurveyedHost) -> bool:
 
 
 def _outside_address(host: SurveyedHost) -> str:
-    """Returns the IP or IP:PORT at which other sites may reach a host, or "" if none is known."""
+    """Returns the HOST or HOST:PORT at which other sites may reach a host, or "" if none is known."""
     if host.given_address:
         return host.given_address
     if is_public(host.address):
         return host.address
     return host.dialled_address if is_public(host.dialled_address) else host.detected_address
+
+
+def _may_advertise(host: SurveyedHost, outside: str) -> bool:
+    """Whether a host's new master may advertise its public IP address or DNS name.
+
+    The address behind a name may change at any time. The mesh follows that, and leads to the master's own.
+    """
+    return not (is_dns_name(outside) and host.is_member)
 
 
 def plan_probes(hosts: Sequence[SurveyedHost], lans: Sequence[int]) -> list[Probe]:
@@ -160,7 +168,8 @@ def plan_probes(hosts: Sequence[SurveyedHost], lans: Sequence[int]) -> list[Prob
         address, number = host_and_port(parse_endpoint(outside))
         sources = [index for lan, index in delegates.items() if lan != lans[target]][:_LANS_MAX]
         probes += [Probe(source, target, address, WIREGUARD_PORT, int(number)) for source in sources]
-        if address != host.address and MASTER in host.purpose.roles - host.purpose.installed:
+        is_new_master = MASTER in host.purpose.roles - host.purpose.installed
+        if address != host.address and is_new_master and _may_advertise(host, address):
             # The host's own pods must reach its master too, which needs a router that turns packets back.
             callers = [*sources[:1], target] if host.is_member else sources[:1]
             ports = (host.purpose.api_port, host.purpose.peer_port)
@@ -211,12 +220,12 @@ def _place(host: SurveyedHost, site: int, answers: Answers, overlaps: bool) -> P
         is_plausible = host.is_standard_port and not tunnel and (host.detected_address or host.is_new)
         if not (any(answers.values()) or is_plausible):
             outside = host.detected_address
-    public_ip = host_and_port(parse_endpoint(outside))[0] if outside else ""
+    public = public_host(outside) if outside else ""
     if host.advertised:
-        is_followed = host.advertised in (public_ip, host.detected_address)
-        master_address = public_ip if is_followed else ""
+        is_followed = host.advertised in (public, host.detected_address)
+        master_address = public if is_followed else ""
     elif MASTER in host.purpose.roles and (all(master) or not host.is_member):
-        master_address = public_ip
+        master_address = public if _may_advertise(host, public) else ""
     else:
         master_address = ""
     return Place(
