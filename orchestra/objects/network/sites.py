@@ -25,6 +25,8 @@ MESH_KEY: Final = b"/orchestra/mesh"
 MESH_PORT: Final = 7072
 # The most machines in a mesh. Each of them has a tunnel to all others.
 MESH_MEMBERS_MAX: Final = 500
+# The beginning of a path's problem if its tunnels work, so that opening a port would not help.
+POD_TRAFFIC_LOST: Final = "packets between pods do not pass"
 # What `parse_endpoint` accepts, for error messages.
 ENDPOINT_SYNTAX: Final = (
     "an IP address or a full DNS name, with an optional port, such as 203.0.113.5 or home.example.org:4000"

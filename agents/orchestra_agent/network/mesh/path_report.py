@@ -3,7 +3,7 @@
 from collections.abc import Collection
 from ipaddress import IPv4Address
 
-from orchestra.objects.network.sites import MESH_PORT, is_private
+from orchestra.objects.network.sites import MESH_PORT, POD_TRAFFIC_LOST, is_private
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.mesh.members import MeshPlan, Peer
 from orchestra_agent.network.mesh.paths import PathFinder, Route
@@ -26,13 +26,13 @@ def _without_pod_traffic(path: pb.Path) -> pb.Path:
     if path.relay:
         relays = " and ".join(filter(None, (path.relay, path.second_relay)))
         problem = (
-            f"packets between pods do not pass through {relays}: check that the nodes on this path run "
-            "the same version, and that no firewall there drops forwarded packets"
+            f"{POD_TRAFFIC_LOST} through {relays}: check that the nodes on this path run the same version, "
+            "and that no firewall there drops forwarded packets"
         )
     else:
         problem = (
-            "the tunnel works, but packets between pods do not pass: run `sudo orchestra doctor` on both "
-            "nodes, and look for firewall rules or routes that cover the pods' addresses"
+            f"{POD_TRAFFIC_LOST}, although the tunnel works: run `sudo orchestra doctor` on both nodes, and "
+            "look for firewall rules or routes that cover the pods' addresses"
         )
     return pb.Path(member=path.member, carries_pods=path.carries_pods, problem=problem)
 

@@ -148,6 +148,9 @@ def _path_findings(status: pb.MeshStatus, locations: Mapping[str, Location]) -> 
             reason = MEMBER_OFFLINE
             message += f"; not connected to the masters either: {some(names & offline)}"
             advice = f"check that the machine and its agent run. If they do, {advice}"
+        elif problems[pair].startswith(sites.POD_TRAFFIC_LOST):
+            cause, _, advice = problems[pair].partition(": ")
+            message += f": {cause}"
         elif problems[pair] and f"port {sites.MESH_PORT}" not in problems[pair]:
             # An agent's advice about the port is left out, because the agent knows only its own end.
             message += f": {problems[pair]}"
