@@ -27,6 +27,14 @@ def status(cluster: SitesCluster) -> dict:
         return json.loads(error.output or "{}")
 
 
+def doctor(cluster: SitesCluster) -> str:
+    """Returns the output of `orchestra doctor`, which exits with 1 if it finds a problem."""
+    try:
+        return cluster.cli("doctor")
+    except subprocess.CalledProcessError as error:
+        return error.output
+
+
 def members(cluster: SitesCluster) -> dict[str, dict]:
     return {member["name"]: member for member in status(cluster)["members"]}
 

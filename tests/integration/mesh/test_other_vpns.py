@@ -72,7 +72,9 @@ def wait_for_source(cluster: SitesCluster, client: str, server: str, address: st
 def tunnel(cluster: SitesCluster, port: int, settings: str) -> Iterator[None]:
     """Connects `pi` to a port of `vm` with wg-quick. `settings` are further lines of the client's interface."""
     private = {each: subprocess.check_output(["wg", "genkey"], text=True) for each in TUNNEL_ADDRESSES}
-    public = {each: subprocess.check_output(["wg", "pubkey"], input=key, text=True) for each, key in private.items()}
+    public = {
+        each: subprocess.check_output(["wg", "pubkey"], input=key, text=True) for each, key in private.items()
+    }
     rest = {
         "vm": f"ListenPort = {port}\nTable = off\n[Peer]\nPublicKey = {public['pi']}",
         "pi": f"{settings}\n[Peer]\nPublicKey = {public['vm']}PersistentKeepalive = 1\n"

@@ -5,9 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.objects.network.sites import MESH_PORT
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine
+from scripts.site_network.network import router_of
 from tests.integration.mesh.clusters import (
     connected,
+    doctor,
     echo,
     members,
     paths,
@@ -61,6 +64,60 @@ def test_each_pair_takes_the_best_path_and_keeps_its_connections_when_an_address
             for connection in (to_public, punched, relayed):
                 echo(connection)
         until(lambda: paths(cluster)["pc", "pi"]["endpoint"], lambda found: found.startswith(address + ":"))
+
+
+def test_relays_at_the_ends_own_sites_carry_everything_and_are_reported_only_while_they_do(tmp_path: Path):
+    sites = [
+        Lan("home", ["pi1", "pi2"], symmetric=True, hairpin=True),
+        Lan("office", ["pc1", "pc2"], "192.168.2.0/24", symmetric=True),
+    ]
+    machines = ("pi1", "pi2", "pc1", "pc2")
+    with SitesCluster(tmp_path, sites) as cluster:
+        network = cluster.network
+        network.forward_port("pi1", "tcp", 7070)
+        network.forward_port("pi1", "udp", MESH_PORT)
+        # Only pi1 and pc1 have a tunnel between the sites.
+        cluster.run(
+            router_of("office"),
+            "nft",
+            f"add rule ip router forward ip saddr {network.address('pc2')} ip protocol udp drop",
+        )
+        for machine in machines:
+            cluster.run(machine, "sysctl", "net.ipv4.conf.all.rp_filter=1")
+        cluster.start_master("pi1", "--pod-cidr=10.244.0.0/16,fd00:10:244::/56", public=True)
+        cluster.start_agent("pi1", f"--public-address={network.public_address('home')}")
+        for machine in machines[1:]:
+            cluster.start_agent(machine)
+        pods = cluster.run_pods(*machines)
+
+        for setting in ("sites", "all"):
+            cluster.cli("mesh", "encrypt", setting)
+            until(
+                lambda: paths(cluster)["pi2", "pi1"]["carriesPods"],
+                lambda found, setting=setting: found == (setting == "all"),
+            )
+            found = wait_for_kinds(cluster, {("pi2", "pc1"): "relayed", ("pi2", "pc2"): "relayed"})
+            assert (found["pi2", "pc2"]["relay"], found["pi2", "pc2"]["secondRelay"]) == ("pi1", "pc1")
+            wait_for_pods_to_connect(cluster, pods)
+            with connected(cluster, "pi2", pods["pc2"]) as connection:
+                echo(connection)
+            for client, server in (("pi2", "pc2"), ("pc2", "pi2")):
+                # A relay must not send SSH past the mesh, as it does with its own.
+                with network.entered(server):
+                    ssh = socket.create_server(("", 22))
+                with ssh, network.entered(client):
+                    socket.create_connection((network.address(server), 22), 30).close()
+        assert "relayed by pc1 and pi1" in cluster.cli("mesh", "status")
+
+        cluster.run(
+            "pi1", "nft", "add table inet owner; add chain inet owner forward { type filter hook forward priority 0; }; "
+            "add rule inet owner forward ip6 daddr fd00:10:244::/56 drop",
+        )  # fmt: skip
+        found = wait_for_kinds(cluster, {("pi2", "pc1"): "none", ("pi1", "pc1"): "nat"})
+        assert found["pi2", "pc1"]["problem"].startswith("packets between pods do not pass through pi1: ")
+        assert "no firewall there drops forwarded packets" in " ".join(doctor(cluster).split())
+        cluster.run("pi1", "nft", "delete table inet owner")
+        wait_for_kinds(cluster, {("pi2", "pc1"): "relayed"})
 
 
 def test_two_sites_may_have_the_same_addresses(tmp_path: Path):

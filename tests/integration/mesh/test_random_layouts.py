@@ -5,7 +5,6 @@
 
 import re
 import socket
-import subprocess
 from contextlib import ExitStack
 from itertools import permutations
 from pathlib import Path
@@ -15,7 +14,7 @@ import pytest
 from orchestra.objects.network.sites import MESH_PORT
 from scripts.site_network.layout import CloudVm, Lan
 from scripts.site_network.random_layouts import RandomLayout, random_layout
-from tests.integration.mesh.clusters import paths
+from tests.integration.mesh.clusters import doctor, paths
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.needs import needs_sites
@@ -59,13 +58,6 @@ def connects(address: str) -> bool:
     except OSError:
         return False
     return True
-
-
-def doctor(cluster: SitesCluster) -> str:
-    try:
-        return cluster.cli("doctor")
-    except subprocess.CalledProcessError as error:
-        return error.output
 
 
 def faults(cluster: SitesCluster, layout: RandomLayout, pod_ips: dict[str, list[str]]) -> list[str]:

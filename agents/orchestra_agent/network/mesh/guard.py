@@ -102,7 +102,7 @@ def guard_commands(names: KernelNames, plan: MeshPlan, wireguard_ports: Collecti
         tcp dport {{ {tcp_ports} }} return
         tcp sport {{ {tcp_ports} }} return
         icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} return
-        fib saddr type != local {_has_mark(Mark(TRANSIT_MARK, TRANSIT_MARK))} return
+        fib saddr type != local iifname != "orch*" {_has_mark(Mark(TRANSIT_MARK, TRANSIT_MARK))} return
         fib saddr type != local drop
         {of_other_vpns}
         udp sport {{ {", ".join(map(str, sorted({*other_vpns.PORTS, *wireguard_ports})))} }} return

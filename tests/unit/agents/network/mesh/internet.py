@@ -65,6 +65,8 @@ class Internet:
         self.sites = {}
         self.machines: dict[str, Machine] = {}
         self.mesh = pb.Mesh(cidr="10.95.0.0/16")
+        # If it is not None, only these pairs of machines at different sites exchange packets.
+        self.open_pairs: list[set[str]] | None = None
         self._events: list = []
         self._numbers = itertools.count(1)
         for index, (site_name, (kind, names)) in enumerate(layout.items()):
@@ -189,6 +191,12 @@ class Internet:
                 other.ports[receiver, source] = to.port
             if other.kind == PUBLIC:
                 receiver = next(each for each in self.machines.values() if each.site is other)
+            if (
+                receiver
+                and self.open_pairs is not None
+                and {sender.member.name, receiver.member.name} not in self.open_pairs
+            ):
+                return None
         is_accepted = (
             receiver and receiver.member.keys.current == key and sender.member.keys.current in receiver.peers
         )

@@ -99,6 +99,28 @@ def test_a_slow_and_lossy_link_keeps_its_paths(seed):
         assert all_hops(internet) == best_hops("near")
 
 
+@seeds
+def test_four_nodes_agree_on_a_path_through_two_relays_and_on_its_replacement(seed):
+    internet = Internet({site: (SYMMETRIC, [f"{site}1", f"{site}2", f"{site}3"]) for site in "ab"}, seed)
+    internet.forward_port("a1", 4001)
+    internet.forward_port("a2", 4002)
+    internet.open_pairs = [{"a1", "b2"}, {"a2", "b1"}]
+    internet.run(30)
+    assert None not in all_hops(internet).values()
+    relays = internet.hops("a3", "b3")
+    internet.open_pairs.remove(set(relays))
+    internet.run(15)
+    assert None not in all_hops(internet).values()
+    (path,) = (each for each in describe_paths(internet.machines["a3"].finder, False) if each.member == "b3")
+    assert [{path.relay, path.second_relay}] == internet.open_pairs
+
+    internet.open_pairs.clear()
+    internet.run(15)
+    assert not any(
+        route.offer for each in internet.machines.values() for route in each.finder.routes.values()
+    )
+
+
 @pytest.mark.parametrize(
     ("node", "other", "advice"),
     [
