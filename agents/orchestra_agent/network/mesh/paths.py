@@ -182,9 +182,11 @@ class PathFinder:
         if probe.wanted:
             for address in {int(tunnel.peer.address), *probe.wanted[:MESH_MEMBERS_MAX]}:
                 other = self.routes.get(IPv4Address(address))
-                if other is not None and other.tunnel.is_up:
+                if other is None:
+                    continue
+                if other.tunnel.is_up:
                     reply.neighbours.append(self._neighbour(other.tunnel, now))
-                elif other is not None and (relayed := self._relayed_neighbour(other, now)) is not None:
+                elif (relayed := self._relayed_neighbour(other, now)) is not None:
                     reply.relayed.append(relayed)
         return reply, tunnel.is_down
 
