@@ -46,7 +46,7 @@ def random_layout(seed: int) -> RandomLayout:
     """Returns the same layout for the same seed."""
     rng = random.Random(seed)
     sites = [_random_site(name, rng) for name in "abc"[: rng.randint(2, 3)]]
-    forwarded = {}
+    forwarded: dict[str, int] = {}
     for site in sites:
         if isinstance(site, Lan):
             ports = rng.choice([(), (), (), (MESH_PORT,), (MESH_PORT,), (4000,), (MESH_PORT, 4000)])
