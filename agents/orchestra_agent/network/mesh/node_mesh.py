@@ -8,6 +8,7 @@ import contextlib
 import math
 import random
 import time
+from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Address, IPv4Network, ip_interface
 from typing import Final
 
@@ -21,9 +22,10 @@ from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.mesh import guard, keys, routes
+from orchestra_agent.network.mesh import guard, keys, other_vpns, routes
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
+from orchestra_agent.network.mesh.endpoint_names import EndpointNames
 from orchestra_agent.network.mesh.members import MeshPlan, nodes_on_mesh_address, plan_mesh
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.probe_socket import ProbeSocket
@@ -84,6 +86,7 @@ class NodeMesh(Actor):
         self._is_configured = asyncio.Event()
         self._step_needed = asyncio.Event()
         self._repair_needed = asyncio.Event()
+        self._endpoint_names = EndpointNames(context.settings.data_dir, self._repair_needed.set)
 
     @property
     def public_keys(self) -> bytes:
@@ -95,12 +98,17 @@ class NodeMesh(Actor):
         """The names of the nodes whose InternalIP is their mesh address."""
         return nodes_on_mesh_address(self._mesh)
 
-    def state(self) -> bytes:
-        """Returns the encoded `NodeState`, or b"" if this node is not a member."""
+    async def state(self, find_silent: Callable[[set[str]], Awaitable[set[str]]]) -> bytes:
+        """Returns the encoded `NodeState`, or b"" if this node is not a member.
+
+        `find_silent` takes names of nodes, and returns those with whose pods no packets pass.
+        """
         from orchestra_agent.network.mesh.path_report import describe_paths
 
-        if self._finder is None:
+        finder = self._finder
+        if finder is None:
             return b""
+        silent = await find_silent({each.tunnel.peer.name for each in finder.routes.values() if each.works})
         state = pb.NodeState(error=self.error, key_since=self._keys.since if self._keys else 0)
         if not self.error:
             state.implementation = (
@@ -108,7 +116,8 @@ class NodeMesh(Actor):
                 if self._device.is_in_kernel
                 else pb.NodeState.IMPLEMENTATION_USERSPACE
             )
-        state.paths.extend(describe_paths(self._finder, bool(self._context.settings.public_address)))
+        state.paths.extend(describe_paths(finder, bool(self._context.settings.public_address), silent))
+        self._endpoint_names.explain(each for each in state.paths if each.member not in silent)
         if self.error:
             for path in state.paths:
                 path.problem = f"{self._context.settings.name} has no WireGuard device: {self.error}"
@@ -138,6 +147,7 @@ class NodeMesh(Actor):
         with netlink.notifications(netlink.ROUTE, groups, self._on_notification):
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._repair())
+                tasks.create_task(self._endpoint_names.run())
                 await self._follow_paths()
 
     def close(self) -> None:
@@ -169,7 +179,8 @@ class NodeMesh(Actor):
         context = self._context
         try:
             interface = ip_interface(context.address.uplink.interface or context.address.local)
-            plan = plan_mesh(self._mesh, context.settings.name, context.topology, interface)
+            mesh = await self._endpoint_names.resolved(self._mesh)
+            plan = plan_mesh(mesh, context.settings.name, context.topology, interface)
             if plan is None:
                 await self._leave()
             else:
@@ -253,12 +264,12 @@ class NodeMesh(Actor):
         if not is_assigned(str(plan.local_address)):
             # A route cannot have a source address that the machine lacks.
             plan = plan._replace(local_address=plan.address)
+        wireguard_ports = other_vpns.wireguard_ports()
         try:
-            # The kernel rejects IPv6 routes if IPv6 is turned off.
-            routes.sync_routes(names, plan if is_assigned("::1") else plan.without_ipv6(), link)
+            routes.sync_routes(names, plan, link, wireguard_ports, has_ipv6=is_assigned("::1"))
         finally:
             # If a route is missing, only the table keeps its packets from leaving in plaintext.
-            commands = guard.guard_commands(names, plan)
+            commands = guard.guard_commands(names, plan, wireguard_ports)
             if commands != self._guard_commands or not self._has_guard():
                 nftables.commit(commands)
                 self._guard_commands = commands
@@ -321,6 +332,9 @@ class NodeMesh(Actor):
 
     async def _apply_paths(self, finder: PathFinder) -> None:
         state, has_guard = await in_thread(lambda: (self._device.read(), self._has_guard()))
+        self._endpoint_names.look_up(
+            each.tunnel.peer for each in finder.routes.values() if not each.tunnel.is_up
+        )
         wanted = finder.wanted_peers(state, asyncio.get_running_loop().time())
         if peer_changes(state.peers, wanted):
             await in_thread(self._device.set_peers, wanted, state)
