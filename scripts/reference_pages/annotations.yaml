@@ -177,6 +177,12 @@ sections:
       means: >-
         The range of the nodes' addresses in the WireGuard mesh. It can change only while the encryption is
         `off`.
+    orchestra.dev/api-ip-family:
+      where: ServiceCIDR `kubernetes`
+      by: the first master, or you
+      means: >-
+        `IPv4` or `IPv6`: the IP family of the masters' addresses, and so of the Service `kubernetes`. It is
+        absent if that is the cluster's primary family.
     orchestra.dev/load-balancer-pool:
       where: ServiceCIDR `kubernetes`
       by: a master with `--load-balancer-pool`, or you

@@ -100,6 +100,11 @@ class SiteNetwork(Network):
             self.restart_router(site)
         return self.public_address(site)
 
+    def remove_ipv4(self, machine: str, ipv6_address: str) -> None:
+        """Leaves a machine only with the address that `ipv6.add_ipv6` has given it."""
+        self._ip(machine, f"address flush dev eth0 to {self.address(machine)}/32")
+        self._hosts[machine] = ipv6_address
+
     def restart_router(self, site: str) -> None:
         """Makes a site's router forget all connections and NAT mappings."""
         self._run(router_of(site), ["conntrack", "--flush"])

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from orchestra.base.addresses import host_port
 from orchestra_agent.network.kernel import netns
 from scripts.site_network.layout import CloudVm, Site
 from scripts.site_network.network import SiteNetwork
@@ -76,8 +77,13 @@ class SitesCluster(NetnsCluster):
         name = master_on(machine)
         is_cloud_vm = isinstance(self.network.site_of(machine), CloudVm)
         host = self.network.public_address(machine) if is_cloud_vm else self.network.address(machine)
-        words = [f"--name={machine}", f"--data-dir={self.directory / name}", f"--advertise={host}:7070"]
-        words += ["--listen=0.0.0.0:7070", "--peer-listen=0.0.0.0:7071"]
+        words = [
+            f"--name={machine}",
+            f"--data-dir={self.directory / name}",
+            f"--advertise={host_port(host, 7070)}",
+        ]
+        wildcard = "[::]" if ":" in host else "0.0.0.0"
+        words += [f"--listen={wildcard}:7070", f"--peer-listen={wildcard}:7071"]
         if patient:
             words.append(PATIENT)
         if self._masters and machine not in self._masters:
@@ -88,13 +94,20 @@ class SitesCluster(NetnsCluster):
         self.start(machine, "master", *words, *flags, name=name)
         until(lambda: self.log_of(name), lambda found: found.count("serving") > starts)
 
-    def start_agent(self, machine: str, *flags: str) -> None:
+    def start_agent(self, machine: str, *flags: str, through: Sequence[str] = ()) -> None:
         """Starts an agent without waiting for it. Only its first start needs a master, for the join string."""
         words = [f"--name={machine}", f"--data-dir={self.directory / machine}"]
         if machine not in self._agents:
             words.append("--join=" + self.cli("token", "create").strip())
         self._agents.add(machine)
-        self.start(machine, "agent", *words, *flags)
+        self.start(machine, "agent", *words, *flags, through=through)
+
+    def invite(self, machine: str, *flags: str) -> None:
+        """Invites a machine that reaches no master to the mesh. `flags` are those of `mesh request`."""
+        mesh = [sys.executable, "-P", "-c", ORCHESTRA, "mesh"]
+        data_dir = f"--data-dir={self.directory / machine}"
+        request = self.run(machine, *mesh, "request", f"--name={machine}", data_dir, *flags)
+        self.run(machine, *mesh, "accept", self.cli("mesh", "invite", request), data_dir)
 
     def cut_power(self, machine: str) -> None:
         """Kills everything on a machine, its master too."""
@@ -106,7 +119,7 @@ class SitesCluster(NetnsCluster):
     def cli(self, *words: str, at: str = "") -> str:
         """Runs an `orchestra` command as the administrator on a master's machine, by default the first."""
         machine = at or self.first_master
-        return self.orchestra(machine, f"--server={self.network.address(machine)}:7070", *words)
+        return self.orchestra(machine, f"--server={host_port(self.network.address(machine), 7070)}", *words)
 
     def read(self, *words: str, at: str = "") -> Any:
         """Runs `orchestra get` like `cli`, and returns the JSON."""

@@ -103,7 +103,7 @@ class MasterEndpoints:
             found = sorted(
                 {str(each[4][0]) for each in answers}, key=lambda ip: (ip_address(ip).is_loopback, ip)
             )
-        # The primary IP family is that of the cluster's first Service CIDR.
-        primary = [each.version for each in self._network.ranges.services[:1]]
-        # This picks the first address of the primary family, and strips an IPv6 zone.
-        return min(found, key=lambda each: ip_address(each).version not in primary).partition("%")[0]
+        ranges = self._network.ranges
+        versions = [ranges.api_address.version] if ranges.services else []
+        # This picks the first address of the Service's family, and strips an IPv6 zone.
+        return min(found, key=lambda each: ip_address(each).version not in versions).partition("%")[0]

@@ -145,9 +145,8 @@ class MasterNetwork:
         if not ip_problem(host):
             addresses.insert(0, host)
             routes.append(machine_networks.KernelRoute(ip_network(host), "the master's address"))
-        # The primary IP family must be that of the master's address, which is an endpoint of the Service
-        # `kubernetes`. Pods get IPv4 even if this machine has none, because nodes that join later may.
-        ip_versions = [6, 4] if addresses and ":" in addresses[0] else [4]
+        own_address = ip_address(addresses[0] if addresses else "127.0.0.1")
+        ip_versions = range_choice.default_versions(own_address)
         async with machine_networks.range_choice_lock():
             others = [
                 block
@@ -156,6 +155,7 @@ class MasterNetwork:
             ]
             ranges, notes = range_choice.choose(self._settings.ranges, ip_versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
+        ranges = range_choice.with_api_family(ranges, own_address)
         # A cluster of release 0.3.0 has Nodes but no stored ranges, and its agents cannot encrypt.
         is_upgraded = bool((await self._objects.list(NODE, limit=1)).items)
         ranges = replace(ranges, encryption=ranges.encryption or (sites.OFF if is_upgraded else sites.SITES))

@@ -11,7 +11,8 @@ from ipaddress import ip_network
 
 from orchestra.base.errors import OrchestraError
 from orchestra.master.networking.machine_networks import KernelRoute
-from orchestra.objects.network.ranges import ClusterRanges, Network, comma_separated, pool_networks
+from orchestra.objects.network.ranges import Address, ClusterRanges, Network, comma_separated, pool_networks
+from orchestra.objects.network.sites import is_private
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
 # The flags for the two kinds of range. They also identify the kind in the functions below.
@@ -43,6 +44,23 @@ def _candidates(flag: str, version: int) -> Iterator[Network]:
         # For a machine with a route to all of 10.0.0.0/8.
         yield from (ip_network(f"172.{number}.0.0/16") for number in range(30, 19, -1))
         yield from (ip_network(f"100.{number}.0.0/16") for number in range(80, 96))
+
+
+def default_versions(master: Address) -> list[int]:
+    """Returns the IP versions of a new cluster whose first master has this address, the primary one first.
+
+    Pods get IPv4 even if the master's machine has none, because nodes that join later may. IPv4 is primary,
+    because many programs listen only there, unless the owner has built a private IPv6 network.
+    """
+    if master.version == 4:
+        return [4]
+    return [6, 4] if is_private(master) else [4, 6]
+
+
+def with_api_family(ranges: ClusterRanges, master: Address) -> ClusterRanges:
+    """Gives the Service `kubernetes` the IP family of the master, which is its endpoint."""
+    is_secondary = any(each.version == master.version for each in ranges.services[1:])
+    return replace(ranges, api_family=f"IPv{master.version}") if is_secondary else ranges
 
 
 def choose(

@@ -21,7 +21,7 @@ from typing import Final
 
 from orchestra.objects import names
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
-from orchestra.objects.validation.addresses import cidr_problem, ip_problem
+from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
 from orchestra.pb import networking
 
 Address = IPv4Address | IPv6Address
@@ -43,6 +43,9 @@ FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
 ENCRYPTION: Final = "orchestra.dev/encryption"
 # The range of the mesh addresses. Unless a flag sets it, the masters choose it when they first need a mesh.
 MESH_CIDR: Final = "orchestra.dev/mesh-cidr"
+# "IPv4" or "IPv6": the IP family of the masters' addresses, and so of the Service `kubernetes`. It is absent
+# if that is the primary family.
+API_FAMILY: Final = "orchestra.dev/api-ip-family"
 
 # The shortest and the longest allowed prefix length, by IP version.
 _POD_PREFIXES: Final = {4: (8, 26), 6: (32, 112)}
@@ -83,11 +86,14 @@ class ClusterRanges:
     # "off", "sites" or "all". A stored value of "" means "off".
     encryption: str = ""
     mesh: Network | None = None
+    # The value of API_FAMILY, or "".
+    api_family: str = ""
 
     @property
     def api_address(self) -> Address:
         """The cluster IP of the Service `kubernetes`, such as 10.96.0.1 for the range 10.96.0.0/12."""
-        return self.services[0][1]
+        of_family = (each for each in self.services if f"IPv{each.version}" == self.api_family)
+        return next(of_family, self.services[0])[1]
 
     def service_cidr(self) -> networking.ServiceCIDR:
         """Builds the ServiceCIDR `kubernetes` that stores these ranges."""
@@ -102,6 +108,8 @@ class ClusterRanges:
             cidr.metadata.annotations[ENCRYPTION] = self.encryption
         if self.mesh is not None:
             cidr.metadata.annotations[MESH_CIDR] = str(self.mesh)
+        if self.api_family:
+            cidr.metadata.annotations[API_FAMILY] = self.api_family
         cidr.spec.cidrs.extend(map(str, self.services))
         return cidr
 
@@ -117,6 +125,7 @@ def ranges_of(default: networking.ServiceCIDR) -> ClusterRanges:
         tuple(map(ip_network, split(annotations.get(POD_CIDR_LIMITS, "")))),
         annotations.get(ENCRYPTION, ""),
         ip_network(annotations[MESH_CIDR]) if annotations.get(MESH_CIDR) else None,
+        annotations.get(API_FAMILY, ""),
     )
 
 
@@ -156,6 +165,13 @@ def parse_mesh_cidr(text: str) -> Network:
     if ":" in text:
         raise ValueError("must be an IPv4 range such as 10.95.0.0/16")
     return _parse_cidrs([text], _MESH_PREFIXES)[0]
+
+
+def parse_api_family(text: str) -> str:
+    """Checks a value of API_FAMILY, and returns it."""
+    if text not in ("", *FAMILIES):
+        raise ValueError("must be IPv4 or IPv6")
+    return text
 
 
 def _parse_cidrs(words: Sequence[str], prefixes: dict[int, tuple[int, int]]) -> tuple[Network, ...]:

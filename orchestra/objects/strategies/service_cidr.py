@@ -30,6 +30,7 @@ _ANNOTATIONS: dict[str, Callable[[str], object]] = {
     ranges.FORMER_POOL: ranges.parse_pool,
     ranges.ENCRYPTION: lambda text: sites.parse_encryption(text or sites.OFF),
     ranges.MESH_CIDR: lambda text: ranges.parse_mesh_cidr(text) if text else None,
+    ranges.API_FAMILY: ranges.parse_api_family,
 }
 
 
@@ -55,15 +56,15 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
     def prepare_update(self, new: networking.ServiceCIDR, old: networking.ServiceCIDR, now_ns: int) -> None:
         """Restores omitted annotations of the default ServiceCIDR, and records a replaced pool.
 
-        The pod ranges, the DNS domain and the settings of the mesh keep their old values if the update lacks
-        them. If the update changes POOL, the old value is appended to FORMER_POOL.
+        The pod ranges, the DNS domain, the API's IP family and the settings of the mesh keep their old values
+        if the update lacks them. If the update changes POOL, the old value is appended to FORMER_POOL.
         """
         for key in (ranges.POD_CIDRS, ranges.DOMAIN):
             if old.metadata.name == ranges.KUBERNETES and key not in new.metadata.annotations:
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")
         before = old.metadata.annotations
         after = new.metadata.annotations
-        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR):
+        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR, ranges.API_FAMILY):
             if old.metadata.name == ranges.KUBERNETES and key in before and not after.get(key):
                 after[key] = before[key]
         pool = before.get(ranges.POOL, "")

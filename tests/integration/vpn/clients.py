@@ -15,6 +15,7 @@ import pytest
 import yaml
 from dnslib import DNSRecord
 
+from orchestra.base.addresses import host_port
 from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
 from scripts.site_network.layout import Lan
@@ -39,7 +40,7 @@ def command(cluster: SitesCluster, *words: str, token: str = "") -> Result:
     """Runs an `orchestra` command as the administrator, or as the user with this token."""
     out = io.StringIO()
     err = io.StringIO()
-    flags = [PATIENT_COMMAND, f"--server={cluster.network.address(cluster.first_master)}:7070"]
+    flags = [PATIENT_COMMAND, f"--server={host_port(cluster.network.address(cluster.first_master), 7070)}"]
     if token:
         authority = cluster.directory / "authority.pem"
         authority.write_text(cluster.cli("cluster", "authority"))

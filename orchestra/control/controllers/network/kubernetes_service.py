@@ -90,7 +90,7 @@ class KubernetesServiceReconciler:
         observed = (tuple(masters), default_cidr, service, existing_endpoints)
         if observed == self._in_sync:
             return _POLL_AGAIN
-        # The Service's cluster IP is the first usable address of the primary Service range.
+        # The Service's cluster IP is the first usable address of the Service range of the masters' family.
         address = str(ranges_of(default_cidr).api_address)
         if service is None:
             _, target_port = min(masters)

@@ -1,0 +1,67 @@
+"""A VM that has only IPv6, and machines at home that have both IP families."""
+
+import socket
+from pathlib import Path
+
+from scripts.site_network.ipv6 import add_ipv6
+from scripts.site_network.layout import Lan, PublicMachine
+from tests.integration.mesh.clusters import wait_for_kinds, wait_for_pods_to_connect
+from tests.integration.mesh.test_endpoints import addresses
+from tests.integration.netns_cluster import until
+from tests.integration.sites_cluster import SitesCluster
+from tests.integration.vpn.clients import SERVICE_PORT, command, connected, service
+from tests.needs import needs_sites
+from tests.waiting import DEADLINE_SECONDS
+
+pytestmark = needs_sites
+
+VM = PublicMachine("vm")
+HOME = Lan("home", ["pi1", "pi2", "nas"])
+CAFE = Lan("cafe", ["laptop"], "192.168.7.0/24")
+SITES = [VM, HOME, CAFE, PublicMachine("web")]
+
+
+def check_pods_and_gateway(cluster: SitesCluster, vm: str, *nodes: str) -> None:
+    pods = cluster.run_pods(*nodes)
+    wait_for_pods_to_connect(cluster, pods)
+    cluster.apply(*(service(node, "", selector={"node": node}) for node in nodes))
+    for node in nodes:
+        cluster.cli("label", "pod", node, f"node={node}")
+    for client, server in (("pi1", "vm"), ("vm", "pi1")):
+        cluster_ip = cluster.read("service", server)["spec"]["clusterIP"]
+        until(lambda client=client, cluster_ip=cluster_ip: cluster.greeting(client, cluster_ip, SERVICE_PORT))
+    api = cluster.read("service", "kubernetes")["spec"]["clusterIP"]
+    for node in nodes:
+        with cluster.in_pod(node):
+            socket.create_connection((api, 443), DEADLINE_SECONDS).close()
+    for machine in ("nas", "web"):
+        with cluster.network.entered(machine):
+            server = socket.create_server(("", 80))
+        with server, cluster.in_pod("pi1"):
+            socket.create_connection((cluster.network.address(machine), 80), DEADLINE_SECONDS).close()
+
+    added = command(cluster, "vpn", "add", "laptop")
+    assert f"Endpoint = [{vm}]:7074" in added.out
+    assert "Only clients that have IPv6 reach the gateway" in added.err
+    with connected(cluster, "laptop", added.out) as laptop:
+        until(lambda: laptop.greeting(cluster.read("service", "pi1")["spec"]["clusterIP"]))
+
+
+def test_machines_at_home_join_a_master_on_the_vm(tmp_path: Path):
+    with SitesCluster(tmp_path, SITES) as cluster:
+        vm = add_ipv6(cluster.network, [VM, HOME, CAFE])["vm"]
+        cluster.network.remove_ipv4("vm", vm)
+        cluster.up(["vm"], ["vm", "pi1", "pi2"])
+        wait_for_kinds(cluster, {("pi1", "pi2"): "lan", ("pi1", "vm"): "direct"})
+        check_pods_and_gateway(cluster, vm, "vm", "pi1", "pi2")
+
+
+def test_the_vm_joins_a_cluster_at_home(tmp_path: Path):
+    with SitesCluster(tmp_path, SITES) as cluster:
+        vm = add_ipv6(cluster.network, [VM, HOME, CAFE])["vm"]
+        cluster.network.remove_ipv4("vm", vm)
+        cluster.up(["pi1"], ["pi1"])
+        cluster.invite("vm")
+        cluster.up([], ["vm"])
+        assert addresses(cluster, "vm")["InternalIP"] == vm
+        check_pods_and_gateway(cluster, vm, "vm", "pi1")
