@@ -60,7 +60,7 @@ def source_address(masters: Sequence[str], registered: str = "") -> str:
     It looks past a VPN that merely carries all traffic. `registered` is as in `NodeAddress`.
     Connecting a datagram socket consults the routing table and sends nothing. Only DNS requests are sent.
     """
-    # A VPN's address serves only if no other route leads to a master.
+    # A VPN's address serves only if no other route leads to a master, and the mesh does not either.
     last_resort = ""
     for master in masters:
         if master.startswith("unix:"):
@@ -75,7 +75,8 @@ def source_address(masters: Sequence[str], registered: str = "") -> str:
                 return found
             if own := device and _source(family, address, device):
                 return own
-            last_resort = last_resort or found
+            if not last_resort and registered in ("", found):
+                last_resort = found
     return last_resort
 
 

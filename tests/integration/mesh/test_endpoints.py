@@ -1,15 +1,20 @@
-"""Sites find each other by a dynamic DNS name, over IPv6 alone, and beside a VPN that takes all traffic."""
+"""Sites find each other by a dynamic DNS name, and beside a VPN that takes all traffic."""
 
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from orchestra.objects.network.sites import MESH_PORT
+from orchestra.control.agents.mesh.placement import Location
+from orchestra.objects.network.sites import MESH_PORT, SITE_LABEL, UPLINK_ANNOTATION
 from scripts.site_network import name_server
-from scripts.site_network.layout import Lan
+from scripts.site_network.layout import Lan, PublicMachine
 from tests.integration.mesh.clusters import connected, echo, paths, wait_for_pods_to_connect
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.integration.vpn.clients import command
-from tests.needs import needs_sites
+from tests.integration.vpn.clients import connected as wg_quick
+from tests.needs import needs, needs_sites
 
 pytestmark = needs_sites
 
@@ -67,3 +72,66 @@ def test_a_site_is_found_again_by_its_name_when_its_address_changes(tmp_path: Pa
         network.restart_router("office")
         cluster.start_agent("pc", through=with_dns)
         until(lambda: paths(cluster)["pc", "pi"]["endpoint"], lambda found: found == f"{address}:4000")
+
+
+@contextmanager
+def full_tunnels(cluster: SitesCluster, server: str, *machines: str) -> Iterator[Callable[[str], None]]:
+    """Runs a commercial VPN's server, and yields a function that connects a machine with the real wg-quick."""
+    keys = {
+        each: subprocess.check_output(["wg", "genkey"], text=True).strip() for each in (server, *machines)
+    }
+    public = {
+        name: subprocess.check_output(["wg", "pubkey"], input=key, text=True) for name, key in keys.items()
+    }
+    inner = {machine: f"10.64.0.{number}" for number, machine in enumerate(machines, 2)}
+    with ExitStack() as tunnels:
+
+        def up(machine: str, settings: str) -> None:
+            config = f"[Interface]\nPrivateKey = {keys[machine]}\nDNS = 10.64.0.1\n{settings}"
+            tunnels.enter_context(wg_quick(cluster, machine, config))
+
+        peers = "".join(
+            f"[Peer]\nPublicKey = {public[each]}AllowedIPs = {inner[each]}\n" for each in machines
+        )
+        up(server, f"Address = 10.64.0.1/24\nListenPort = 51820\n{peers}")
+        cluster.run(server, "sysctl", "-qw", "net.ipv4.ip_forward=1")
+        cluster.run(
+            server,
+            "nft",
+            "table ip vpn { chain out { type nat hook postrouting priority 100; masquerade; }; }",
+        )
+        peer = f"[Peer]\nPublicKey = {public[server]}Endpoint = {cluster.network.address(server)}:51820\n"
+        yield lambda machine: up(machine, f"Address = {inner[machine]}/32\n{peer}AllowedIPs = 0.0.0.0/0\n")
+
+
+@needs("wg", "wg-quick")
+def test_a_full_tunnel_changes_neither_the_address_nor_the_site_of_a_node(tmp_path: Path):
+    sites = [PublicMachine("vm"), PublicMachine("exit"), Lan("home", ["pi1", "pi2"])]
+    with SitesCluster(tmp_path, sites) as cluster, full_tunnels(cluster, "exit", "pi1", "pi2") as connect:
+
+        def place(node: str) -> tuple[str, str, Location]:
+            found = cluster.read("node", node)
+            site = found["metadata"]["labels"][SITE_LABEL]
+            return (
+                addresses(cluster, node)["InternalIP"],
+                site,
+                Location.decode(found["metadata"]["annotations"][UPLINK_ANNOTATION]),
+            )
+
+        cluster.up(["vm"], ["pi1"])
+        before = _, site, location = place("pi1")
+        assert location.router
+        assert location.public == cluster.network.public_address("home")
+        connect("pi1")
+        connect("pi2")
+        cluster.up([], ["pi2"])
+        assert place("pi2") == (
+            "192.168.1.12",
+            site,
+            location._replace(interface="192.168.1.12/24", public=""),
+        )
+
+        # The pod starts only after the agent has connected again, through the tunnel.
+        cluster.run_pods("pi1")
+        assert cluster.network.address("exit") in cluster.run("vm", "ss", "-Htn", "sport", "7070")
+        assert place("pi1") == before

@@ -10,10 +10,10 @@ from tests.integration.mesh.test_endpoints import addresses
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.integration.vpn.clients import SERVICE_PORT, command, connected, service
-from tests.needs import needs_sites
+from tests.needs import needs, needs_sites
 from tests.waiting import DEADLINE_SECONDS
 
-pytestmark = needs_sites
+pytestmark = [needs_sites, needs("wg", "wg-quick")]
 
 VM = PublicMachine("vm")
 HOME = Lan("home", ["pi1", "pi2", "nas"])

@@ -7,6 +7,7 @@ import pytest
 from orchestra.api.grpc.vpn.gateways import choose_cidr, default_node, parse_endpoint
 from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
 from orchestra.cli.printing.wireguard_config import config_text
+from orchestra.objects.network.sites import UPLINK_ANNOTATION
 from orchestra.pb import core
 from orchestra.pb import vpn_v1_pb2 as pb
 
@@ -28,6 +29,27 @@ def test_a_ready_node_with_a_public_address_is_preferred():
     assert default_node(nodes[:2]) == "b"
     with pytest.raises(PreconditionFailed, match="needs a ready node"):
         default_node(nodes[:1])
+
+
+def test_the_gateway_is_the_node_that_most_clients_reach():
+    def placed(name, address, uplink):
+        found = node(name, address)
+        found.metadata.annotations[UPLINK_ANNOTATION] = uplink
+        return found
+
+    named = node("d", "192.168.1.11")
+    named.status.addresses.add(type="ExternalDNS", address="home.example.org")
+    best_first = [
+        node("f", "198.51.100.1"),
+        node("e", "192.168.1.12", "198.51.100.2"),
+        named,
+        placed("c", "2001:db8:1::2", "site=ipv6-only"),
+        placed("b2", "2001:db8:2::2", "site=vm router=aa masters=2001:db8:2::2"),
+        placed("b1", "2001:db8:3::11", "site=home router=bb"),
+        node("a", "192.168.1.13"),
+    ]
+    for index, best in enumerate(best_first):
+        assert default_node(best_first[index:]) == best.metadata.name
 
 
 def test_the_range_avoids_those_in_use():

@@ -223,7 +223,8 @@ class Leader:
 
     async def addresses(self, name, namespace="default"):
         return [
-            each.ip for each in (await self.objects.get(INGRESS, namespace, name)).status.loadBalancer.ingress
+            each.ip or each.hostname
+            for each in (await self.objects.get(INGRESS, namespace, name)).status.loadBalancer.ingress
         ]
 
     async def events(self, name, namespace="default"):

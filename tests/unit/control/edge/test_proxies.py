@@ -74,3 +74,9 @@ async def test_with_several_sites_an_ingress_lists_only_public_addresses_if_ther
         await wait_for("203.0.113.5")
         await place("vm", "cloud", "10.0.0.5")
         await wait_for("10.0.0.5", "192.168.1.11")
+
+        def add_name(node):
+            node.status.addresses.add(type="ExternalDNS", address="home.example.org")
+
+        await leader.objects.mutate(NODE, "", "pi", add_name, subresource="status")
+        await wait_for("home.example.org")

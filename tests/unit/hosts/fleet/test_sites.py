@@ -26,6 +26,7 @@ from orchestra.pb import mesh_v1_pb2 as mesh
 BOTH = frozenset(("master", "agent"))
 AGENT = frozenset(("agent",))
 PUBLIC = "203.0.113.5"
+NAME = "home.example.org"
 
 
 def host(name, address, router, roles=BOTH, installed=frozenset(), **fields):
@@ -44,12 +45,14 @@ GARAGE = host("pi3", "192.168.1.11", "garage", AGENT, dialled_address="203.0.113
 
 
 def survey(*hosts, is_blocked=lambda probe: False, is_routed=False):
-    """Only PUBLIC leads to its host from outside. Returns the places, and the findings by host."""
+    """Only PUBLIC and NAME lead to a host from outside. Returns the places, and the findings by host."""
     lans = topology.group_by_lan(hosts)
     answers = {}
     for probe in topology.plan_probes(hosts, lans):
         if is_public(probe.address):
             seen = "198.51.100.1" if probe.address == PUBLIC else ""
+        elif probe.address == NAME:
+            seen = "198.51.100.1"
         else:
             seen = hosts[probe.source].address if is_routed else ""
         answers[probe] = "" if is_blocked(probe) else seen
@@ -75,6 +78,19 @@ def test_a_vm_behind_nat_gets_the_address_that_ssh_has_dialled():
     places, findings = survey(PI1, VM, PI2)
     assert (places, findings) == ([Place(0), Place(1, PUBLIC, PUBLIC, is_hub=True), Place(0)], {})
     assert topology.needs_mesh([PI1, VM, PI2], places)
+
+
+def test_a_master_behind_a_dns_name_advertises_its_own_address_and_has_the_name_in_its_certificate():
+    office = host("pc", "10.0.0.5", "office", AGENT)
+    places, findings = survey(PI1._replace(given_address=f"{NAME}:4000"), office)
+    assert (places, findings) == ([Place(0, is_hub=True), Place(1)], {})
+    listed = InventoryHost("pi1", roles=BOTH, agent={"public-address": f"{NAME}:4000"})
+    settings = plans.settings_across_sites("master", listed, PI1.address, Installation())
+    assert (settings["advertise"], settings["tls-san"]) == ("192.168.1.11:7070", [NAME])
+    # Without an agent, only the name leads to the master.
+    alone = host("nas", "192.168.1.2", "home", frozenset(["master"]), given_address=NAME)
+    places, findings = survey(alone, office)
+    assert (places[0].master_address, findings) == (NAME, {})
 
 
 def test_a_vm_that_cannot_reach_its_own_public_address_advertises_its_private_one():

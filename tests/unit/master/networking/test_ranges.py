@@ -1,7 +1,7 @@
 """The flags for ranges, and what a new cluster gets on a machine with other networks."""
 
 import asyncio
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 
 import pytest
 
@@ -14,9 +14,9 @@ from orchestra.master.embedded_backend import EmbeddedBackend
 from orchestra.master.leader.api_endpoints import MasterEndpoints
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.networking.machine_networks import KernelRoute
-from orchestra.master.networking.range_choice import choose
+from orchestra.master.networking.range_choice import choose, default_versions, with_api_family
 from orchestra.objects.network.node_ranges import TakenRanges
-from orchestra.objects.network.ranges import comma_separated
+from orchestra.objects.network.ranges import ClusterRanges, comma_separated, ranges_of
 from orchestra.pb import trust_v1_pb2
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.objects import ObjectStore
@@ -132,3 +132,18 @@ async def test_the_service_kubernetes_lists_a_master_whose_name_begins_with_unix
         backend = EmbeddedBackend(settings, member, None)
         endpoints = MasterEndpoints(backend, network, lambda: "unix:0", is_advertised=False)
         assert await endpoints() == [("10.0.0.1", 7000)]
+
+
+@pytest.mark.parametrize(
+    ("master", "pods", "api"),
+    [
+        ("198.51.100.1", [4], "10.96.0.1"),
+        ("2001:db8::2", [4, 6], "fd00:10:96::1"),
+        ("fd12::2", [6, 4], "fd00:10:96::1"),
+    ],
+)
+def test_pods_get_ipv4_and_the_api_has_the_family_of_the_master(master, pods, api):
+    address = ip_address(master)
+    chosen, _ = choose(ClusterRanges(), default_versions(address), [], [])
+    stored = ranges_of(with_api_family(chosen, address).service_cidr())
+    assert ([each.version for each in stored.pods], str(stored.api_address)) == (pods, api)

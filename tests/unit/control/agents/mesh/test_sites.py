@@ -11,7 +11,7 @@ from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import ENCRYPTION
 from orchestra.objects.network.sites import MESH_KEY, SITE_LABEL, UPLINK_ANNOTATION
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
-from tests.unit.control.agents.mesh.machines import HOME, VM, cluster_of_sites, settle, uplink
+from tests.unit.control.agents.mesh.machines import HOME, VM, cluster_of_sites, keys_of, settle, uplink
 
 LAN_MASTER = "192.168.1.2"
 # By name: the master's advertised address, its own address if that differs, and the machines of each site as
@@ -254,3 +254,28 @@ async def test_a_node_with_an_invalid_site_in_its_annotation_does_not_block_the_
         await cluster.objects.mutate(NODE, "", "pi2", edit)
         await cluster.join("pi3", "192.168.1.13/24", "home", source=HOME)
         assert "pi3" in vm.members
+
+
+async def test_a_dns_name_is_the_first_endpoint_and_does_not_divide_a_site():
+    name = f"{'a' * 63}.{'b' * 63}.example.org"
+    async with cluster_of_sites() as sites:
+        vm = await sites.join("vm", f"{VM}/24", "hoster")
+        link = uplink("192.168.1.11/24", "home", f"{name}:4000", keys_of("pi1"))
+        await sites.encrypt("all")
+        await sites.invite("pi1", link)
+        await sites.join("pi1", "192.168.1.11/24", "home", source=HOME, public_address=f"{name}:4000")
+        await sites.join("pi2", "192.168.1.12/24", "home", source=HOME)
+        assert vm.members["pi1"].endpoints == [f"{name}:4000", f"{HOME}:4000", f"{HOME}:7072"]
+        assert vm.members["pi1"].site == vm.members["pi2"].site
+
+
+async def test_the_exit_of_a_full_tunnel_is_no_public_address_even_after_the_tunnel_has_gone():
+    async with cluster_of_sites() as sites:
+        vm, _, pi2 = await sites.vm_and_pis()
+        pi2.uplink.has_full_tunnel = True
+        pi2.arrival = pi2.arrival._replace(source="192.0.2.9")
+        await sites.connect(pi2)
+        pi2.uplink.has_full_tunnel = False
+        pi2.report()
+        await settle()
+        assert vm.members["pi2"].endpoints == [f"{HOME}:7072"]
