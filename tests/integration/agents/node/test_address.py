@@ -125,7 +125,7 @@ async def test_loopback_is_kept_until_there_is_a_route(monkeypatch: pytest.Monke
     monkeypatch.setattr(
         address_module, "source_address", lambda _, registered: sources.pop(0) if sources else ""
     )
-    monkeypatch.setattr(address_module, "is_assigned", lambda address, registered: address == LOOPBACK)
+    monkeypatch.setattr(address_module, "is_assigned", lambda address: address == LOOPBACK)
     monkeypatch.setattr(address_module, "_address_changes", contextlib.nullcontext)
     for name in ("_POLL_S", "_LOOPBACK_AFTER_S", "_BATCH_WAIT_S"):
         monkeypatch.setattr(address_module, name, 0)
