@@ -161,4 +161,4 @@ class NodeStatus:
         external = [public_host(self.settings.public_address)] if self.settings.public_address else []
         if address.mesh_address:
             external.append(address.local)
-        return facts.addresses(self.settings.name, address.value, external)
+        return facts.addresses(self.settings.name, address.value, external, address.second_address)

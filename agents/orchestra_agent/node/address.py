@@ -20,9 +20,10 @@ from typing import Final
 from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink
+from orchestra.linux.ip import Ip
 from orchestra.linux.routing_rules import RULE_CHANGES
 from orchestra.linux.rtnetlink import ADDRESS_CHANGES, ROUTE_CHANGES, is_about_virtual_ip
-from orchestra.objects.network.sites import MESH_PORT
+from orchestra.objects.network.sites import MESH_PORT, is_private, is_public
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.tunnels import OUTSIDE, device_past_tunnel
 from orchestra_agent.node.uplink import describe as describe_uplink
@@ -33,6 +34,7 @@ LOOPBACK: Final = "127.0.0.1"
 # A socket option of Linux, and its value that prefers a stable source address to a temporary one.
 _IPV6_ADDR_PREFERENCES: Final = 72
 _IPV6_PREFER_SRC_PUBLIC: Final = 2
+_IPV6_LAN_PREFIX: Final = 64
 # The interval of polling. It is needed where the kernel sends no netlink notifications, and for masters whose
 # DNS entry changes.
 _POLL_S: Final = 30.0
@@ -69,8 +71,7 @@ def source_address(masters: Sequence[str], registered: str = "") -> str:
             found = _source(family, address)
             if not found:
                 continue
-            destination = ipaddress.ip_address(str(address[0]).partition("%")[0])
-            device = device_past_tunnel(ipaddress.ip_address(found), destination, registered)
+            device = device_past_tunnel(ipaddress.ip_address(found), _ip_of(address), registered)
             if device is None:
                 return found
             if own := device and _source(family, address, device):
@@ -78,6 +79,17 @@ def source_address(masters: Sequence[str], registered: str = "") -> str:
             if not last_resort and registered in ("", found):
                 last_resort = found
     return last_resort
+
+
+def _is_at_other_site(own_ipv6: str, masters: Sequence[str]) -> bool:
+    """Whether the masters' IPv6 addresses are public, and outside of this address's network. It blocks."""
+    network = ipaddress.ip_network((own_ipv6, _IPV6_LAN_PREFIX), strict=False)
+    addresses = (_ip_of(address) for master in masters for _, address in _socket_addresses(master))
+    return not any(is_private(ip) or ip in network for ip in addresses if ip.version == 6)
+
+
+def _ip_of(socket_address: tuple[object, ...]) -> Ip:
+    return ipaddress.ip_address(str(socket_address[0]).partition("%")[0])
 
 
 def _socket_addresses(master: str) -> list[tuple[int, tuple[object, ...]]]:
@@ -132,6 +144,9 @@ class NodeAddress:
     restart is still running. If an idle node finds no address at startup, it falls back to 127.0.0.1 after
     20 s, so that its pods can run. `mesh_file` is the file that has the node's mesh address while that is
     its InternalIP. `registered` is the machine's own address in the list of the mesh's members, or "".
+
+    `can_use_mesh` lets a machine that reaches the masters over IPv6, at another site, take its private IPv4
+    address instead. That is the one which its LAN uses, and it outlasts the provider's IPv6 prefix.
     """
 
     def __init__(
@@ -143,8 +158,13 @@ class NodeAddress:
         idle: bool = True,
         mesh_file: Path | None = None,
         registered: str = "",
+        can_use_mesh: bool = False,
     ) -> None:
         self.registered = registered
+        # A node that has had an IPv6 address keeps that IP family.
+        self._prefers_ipv4 = can_use_mesh and ":" not in (registered or former)
+        # The public IPv6 address from which a node with an IPv4 address reaches the masters, or "".
+        self.second_address = ""
         self._mesh_file = mesh_file
         # The node's address in the mesh if that is its InternalIP, and otherwise "".
         self.mesh_address = ""
@@ -187,6 +207,12 @@ class NodeAddress:
         if self.value != (address or self.local) or (address and not self.assigned.is_set()):
             self._changed.set()
 
+    def require_masters_family(self) -> None:
+        """Undoes `can_use_mesh`, because the encryption is off. It takes effect through `changes`."""
+        self._prefers_ipv4 = False
+        if self.second_address:
+            self._changed.set()
+
     async def find(self) -> None:
         """Determines the address when the agent starts."""
         await self._set_address(await self._detect())
@@ -208,6 +234,9 @@ class NodeAddress:
             found = await asyncio.to_thread(
                 source_address, [*self._remote_masters(), self._outside()], self.registered
             )
+        self.second_address = ""
+        if self._prefers_ipv4 and ":" in found and is_public(found):
+            found = await asyncio.to_thread(self._prefer_ipv4, found)
         if found:
             return found
         # No route to a master, or no DNS: keep the previous address if the machine still has it. But `local`
@@ -217,6 +246,19 @@ class NodeAddress:
             return self.local
         # A member of the mesh needs no route to the masters, which may even have another IP family.
         return await asyncio.to_thread(source_address, [self._outside()]) if self.registered else ""
+
+    def _prefer_ipv4(self, ipv6: str) -> str:
+        """Returns the address to use in place of a public IPv6 address, or "" to wait for it. It blocks."""
+        ipv4 = source_address([host_port(str(OUTSIDE[4]), 0)], registered=ipv6)
+        if self.registered and ":" not in self.registered:
+            # After a boot, the IPv6 address usually arrives before DHCP has answered.
+            is_preferred = bool(ipv4) or not self._on_loopback
+        else:
+            is_preferred = bool(ipv4) and not is_public(ipv4) and _is_at_other_site(ipv6, self._masters)
+        if not is_preferred:
+            return ipv6
+        self.second_address = ipv6
+        return ipv4
 
     def _outside(self) -> str:
         """Returns a HOST:PORT to which only the default route of the machine's IP family leads."""
@@ -256,7 +298,7 @@ class NodeAddress:
             while True:
                 before = self.value
                 local_before = self.local
-                uplink_before = self.uplink
+                details_before = (self.uplink, self.second_address)
                 was_assigned = self.assigned.is_set()
                 use_loopback = self._may_use_loopback and not was_assigned
                 try:
@@ -280,5 +322,5 @@ class NodeAddress:
                         "the node's address has changed", address=self.value, assigned=self.assigned.is_set()
                     )
                     yield before
-                elif self.uplink != uplink_before:
+                elif (self.uplink, self.second_address) != details_before:
                     yield before

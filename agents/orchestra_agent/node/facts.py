@@ -136,10 +136,19 @@ def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
     )
 
 
-def addresses(name: str, address: str, external: Iterable[str] = ()) -> list[core.NodeAddress]:
-    """Returns the Node's status.addresses. `external` has IP addresses and DNS names."""
+def addresses(
+    name: str, address: str, external: Iterable[str] = (), second: str = ""
+) -> list[core.NodeAddress]:
+    """Returns the Node's status.addresses.
+
+    `external` has IP addresses and DNS names, and `second` is an InternalIP of the other IP family, or "".
+    """
     return [
-        core.NodeAddress(type="InternalIP", address=address),
+        *(
+            core.NodeAddress(type="InternalIP", address=each)
+            for each in dict.fromkeys((address, second))
+            if each
+        ),
         *(
             core.NodeAddress(type="ExternalDNS" if is_dns_name(each) else "ExternalIP", address=each)
             for each in dict.fromkeys(external)

@@ -77,6 +77,13 @@ class _NodeSummary(NamedTuple):
     site: str
 
 
+def _without_firewalled(internal: tuple[str, ...]) -> tuple[str, ...]:
+    """Leaves out the public IPv6 address of a machine behind NAT, which its router usually blocks."""
+    if internal and not is_public(internal[0]):
+        return tuple(each for each in internal if not is_public(each))
+    return internal
+
+
 def _summarize(node: core.Node) -> _NodeSummary:
     internal, external = (
         tuple(
@@ -102,7 +109,7 @@ def _summarize(node: core.Node) -> _NodeSummary:
         is_ready(node),
         has_pod_network,
         internal,
-        external or internal,
+        external or _without_firewalled(internal),
         node.metadata.labels.get(SITE_LABEL, ""),
     )
 

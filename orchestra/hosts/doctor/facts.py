@@ -63,6 +63,8 @@ class MachineFacts:
     python_version: tuple[int, ...] = ()
     # The IP address at which other hosts most likely reach the machine.
     address: str = ""
+    # The first address of the device with the default route, IPv4 before IPv6.
+    default_address: str = ""
     # The IP addresses of all its network interfaces, except for loopback and link-local ones.
     addresses: frozenset[str] = frozenset()
     # The networks that the machine reaches without a router.
@@ -180,6 +182,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         python=python,
         python_version=version,
         address=next(filter(_is_reachable, address_candidates), ""),
+        default_address="".join(lines["address"][:1]),
         # The key "own" has the addresses with global scope that `ip address` lists.
         addresses=frozenset((*lines["own"], *lines["address"])),
         # The first line of /proc/net/route is a heading.

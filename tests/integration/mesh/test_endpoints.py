@@ -22,7 +22,9 @@ NAME = "home.example.org"
 
 
 def addresses(cluster: SitesCluster, node: str) -> dict[str, str]:
-    return {each["type"]: each["address"] for each in cluster.read("node", node)["status"]["addresses"]}
+    """Returns a node's first address of each type."""
+    listed = cluster.read("node", node)["status"]["addresses"]
+    return {each["type"]: each["address"] for each in reversed(listed)}
 
 
 def test_a_site_is_found_again_by_its_name_when_its_address_changes(tmp_path: Path):

@@ -19,6 +19,12 @@ VM = PublicMachine("vm")
 HOME = Lan("home", ["pi1", "pi2", "nas"])
 CAFE = Lan("cafe", ["laptop"], "192.168.7.0/24")
 SITES = [VM, HOME, CAFE, PublicMachine("web")]
+PORT = 9000
+
+
+def listening(cluster: SitesCluster, machine: str) -> socket.socket:
+    with cluster.network.entered(machine):
+        return socket.create_server(("", PORT), family=socket.AF_INET6, dualstack_ipv6=True)
 
 
 def check_pods_and_gateway(cluster: SitesCluster, vm: str, *nodes: str) -> None:
@@ -34,11 +40,13 @@ def check_pods_and_gateway(cluster: SitesCluster, vm: str, *nodes: str) -> None:
     for node in nodes:
         with cluster.in_pod(node):
             socket.create_connection((api, 443), DEADLINE_SECONDS).close()
+    # The machines themselves reach each other through the mesh, although their IP families differ.
+    for client, machine in (("pi1", "vm"), ("vm", "pi1")):
+        with listening(cluster, machine), cluster.network.entered(client):
+            socket.create_connection((cluster.network.address(machine), PORT), DEADLINE_SECONDS).close()
     for machine in ("nas", "web"):
-        with cluster.network.entered(machine):
-            server = socket.create_server(("", 80))
-        with server, cluster.in_pod("pi1"):
-            socket.create_connection((cluster.network.address(machine), 80), DEADLINE_SECONDS).close()
+        with listening(cluster, machine), cluster.in_pod("pi1"):
+            socket.create_connection((cluster.network.address(machine), PORT), DEADLINE_SECONDS).close()
 
     added = command(cluster, "vpn", "add", "laptop")
     assert f"Endpoint = [{vm}]:7074" in added.out
@@ -52,8 +60,12 @@ def test_machines_at_home_join_a_master_on_the_vm(tmp_path: Path):
         vm = add_ipv6(cluster.network, [VM, HOME, CAFE])["vm"]
         cluster.network.remove_ipv4("vm", vm)
         cluster.up(["vm"], ["vm", "pi1", "pi2"])
-        wait_for_kinds(cluster, {("pi1", "pi2"): "lan", ("pi1", "vm"): "direct"})
+        wait_for_kinds(cluster, {("pi1", "pi2"): "lan", ("pi1", "vm"): "nat"})
+        assert addresses(cluster, "pi1")["InternalIP"] == "192.168.1.11"
         check_pods_and_gateway(cluster, vm, "vm", "pi1", "pi2")
+        # The masters replicate between an IPv4 and an IPv6 address.
+        cluster.start_master("pi1")
+        until(lambda: cluster.cli("member", "list"), lambda found: "learner" not in found.lower())
 
 
 def test_the_vm_joins_a_cluster_at_home(tmp_path: Path):

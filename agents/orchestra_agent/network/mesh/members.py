@@ -6,7 +6,7 @@ machine's local traffic or the cluster's own ranges.
 
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface, ip_network
+from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, ip_network
 from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
@@ -22,6 +22,9 @@ from orchestra_agent.network.services.frontends import parse_ip
 Interface = IPv4Interface | IPv6Interface
 # DHCP needs this address.
 _BROADCAST: Final = IPv4Address("255.255.255.255")
+
+# A member's mesh address, added to this one, is its IPv6 address in the mesh.
+_IPV6_BASE: Final = IPv6Address("fd00:10:95::")
 
 
 class Peer(NamedTuple):
@@ -82,6 +85,12 @@ class MeshPlan(NamedTuple):
         return self.address + 1
 
     @property
+    def ipv6_address(self) -> IPv6Address | None:
+        """The source address towards the members that have IPv6 addresses, if this node has an IPv4 one."""
+        has_ipv6_peer = any(ip.version == 6 for ip in self.public_addresses | self.private_addresses)
+        return _IPV6_BASE + int(self.address) if has_ipv6_peer and self.local_address.version == 4 else None
+
+    @property
     def peer_networks(self) -> frozenset[IpNetwork]:
         """The destinations for which this node may be a relay."""
         return frozenset(network for peer in self.peers for network in peer.networks)
@@ -124,6 +133,8 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
     pod_cidrs = {node.name: _pod_cidrs(node, cluster_cidrs) for node in topology.nodes.values()}
 
     peers = []
+    # The IPv6 addresses in the mesh of the members that have none of their own.
+    ipv6_sources: set[Ip] = set()
     for member in mesh.members:
         if member.name == name:
             continue
@@ -131,6 +142,9 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         networks: set[IpNetwork] = {IPv4Network(address), *pod_cidrs.get(member.name, ())}
         if member.name in routable:
             networks.add(ip_network(routable[member.name]))
+        if interface.version == 6 and ":" not in member.local_address:
+            ipv6_sources.add(_IPV6_BASE + int(address))
+            networks.add(ip_network(_IPV6_BASE + int(address)))
         peer = Peer(
             member.name,
             address,
@@ -153,7 +167,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         own.uses_mesh_address,
         interface.ip,
         tuple(peers),
-        private_addresses=frozenset(filter(is_private, remote)),
+        private_addresses=frozenset(filter(is_private, remote)) | ipv6_sources,
         public_addresses=frozenset(ip for ip in remote if not is_private(ip)),
         same_site_addresses=frozenset(routable[other] for other in routable.keys() & encrypted & same_site),
         control_ports=tuple(sorted({port for port in mesh.control_ports if 0 < port < 0xFFFF})),

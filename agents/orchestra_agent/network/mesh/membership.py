@@ -118,6 +118,9 @@ class MeshMembership:
     async def configure(self) -> None:
         """Brings the mesh in line with the topology and the machine's address."""
         context = self._context
+        cluster = context.topology.cluster
+        if cluster.pod_cidrs and cluster.encryption == wire.ClusterNetwork.ENCRYPTION_OFF:
+            context.address.require_masters_family()
         if self.node.actor is None and (
             not context.topology.mesh or not is_host_root() or context.address.is_on_loopback
         ):

@@ -16,6 +16,7 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux import netlink, rtnetlink
+from orchestra.linux.ip import Ip
 from orchestra.linux.routing_rules import RULE_CHANGES
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
@@ -252,7 +253,10 @@ class NodeMesh(Actor):
                 break
         mtu = max(min([_ETHERNET_MTU, *uplinks]) - OVERHEAD_BYTES, _IPV6_MTU_MIN)
         # Masquerading uses the device's first address, which must not be the probe address.
-        link = self._device.ensure(private_key, (plan.address, plan.probe_address), mtu)
+        addresses: list[Ip] = [plan.address, plan.probe_address]
+        if plan.ipv6_address is not None and is_assigned("::1"):
+            addresses.append(plan.ipv6_address)
+        link = self._device.ensure(private_key, addresses, mtu)
         # A relay forwards packets even while it has no pod network, and sends them out of the same device.
         devices.ensure_sysctl(f"ipv4/conf/{link.name}/forwarding", 1)
         devices.ensure_sysctl(f"ipv4/conf/{link.name}/send_redirects", 0)

@@ -55,9 +55,17 @@ def _rank(node: core.Node, site_sizes: Counter[str]) -> tuple[int, ...]:
         # A given address may be that of a router, which forwards only the port of the mesh.
         return 0, is_given
     # Every machine on a home network has a public IPv6 address, but the router's firewall blocks it. Such a
-    # machine has neighbours and an IPv4 router, and the other sites do not dial a master on it.
+    # machine has neighbours and IPv4 behind NAT, and the other sites do not dial a master on it.
     location = location_of(node)
-    return 2, not is_given, bool(location.router), site_sizes[site_of(node)], location.masters != host
+    is_behind_nat = any(map(is_private, _addresses(node)))
+    return (
+        2,
+        not is_given,
+        is_behind_nat,
+        bool(location.router),
+        site_sizes[site_of(node)],
+        location.masters != host,
+    )
 
 
 def default_node(nodes: Sequence[core.Node]) -> str:

@@ -83,6 +83,9 @@ class Location(NamedTuple):
         if address is not None and not is_private(address):
             # A public IPv6 prefix is one LAN. A hoster shares a public IPv4 subnet among its customers.
             return str(address if address.version == 4 else self.network)
+        if ":" in self.public:
+            # Each machine of a LAN has public IPv6 addresses of its own.
+            return str(ip_interface(f"{self.public}/64").network)
         host = self.endpoint.rpartition(":")[0].strip("[]")
         # A name cannot be compared with the public addresses of the network's other machines.
         return self.public or ("" if is_dns_name(host) else host) or self.masters

@@ -9,6 +9,7 @@ import contextlib
 import secrets
 import socket
 from collections.abc import Sequence
+from dataclasses import replace
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
@@ -43,6 +44,10 @@ class Survey(NamedTuple):
 async def survey_hosts(fleet: FleetOperation) -> Survey:
     """Sets the `place` of each host that has not failed. It changes nothing on the hosts."""
     remotes = fleet.working
+    masters = [each.facts for each in remotes if MASTER in each.host.roles]
+    for remote in remotes:
+        if ":" not in remote.installed.address:
+            remote.facts = replace(remote.facts, address=topology.node_address(remote.facts, masters))
     hosts = [_describe(each) for each in remotes]
     # A name may take seconds to resolve, and hosts that are known to share a LAN do not need that.
     if len(set(topology.group_by_lan(hosts))) > 1:

@@ -88,6 +88,23 @@ def _network_with(address: str, networks: Iterable[IPv4Network]) -> IPv4Network 
     return max((each for each in networks if ip in each), key=lambda each: each.prefixlen, default=None)
 
 
+def node_address(facts: MachineFacts, masters: Iterable[MachineFacts]) -> str:
+    """Returns the address that a machine's agent will take, which its master must advertise too.
+
+    If a master is on the IPv6 internet, a machine behind NAT takes IPv4, even if SSH has dialled it by IPv6.
+    """
+
+    def is_behind_nat(machine: MachineFacts) -> bool:
+        return "." in machine.default_address and not is_public(machine.default_address)
+
+    def has_public_ipv6(machine: MachineFacts) -> bool:
+        return ":" in machine.address and is_public(machine.address)
+
+    has_ipv6_master = any(has_public_ipv6(each) and not is_behind_nat(each) for each in masters)
+    takes_ipv4 = has_ipv6_master and has_public_ipv6(facts) and is_behind_nat(facts)
+    return facts.default_address if takes_ipv4 else facts.address
+
+
 def _groups(count: int, pairs: Iterable[tuple[int, int]]) -> list[int]:
     """Returns, for each index, the lowest index that the pairs connect it with."""
     parent = list(range(count))
