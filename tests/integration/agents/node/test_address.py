@@ -235,3 +235,32 @@ def test_a_member_of_the_mesh_needs_no_route_to_the_masters() -> None:
         assert source_address(["198.51.100.1:7070"]) == "172.16.0.2"
 
     apart(work)
+
+
+def test_a_machine_behind_nat_takes_ipv4_although_it_reaches_another_site_over_ipv6() -> None:
+    async def found(master: str = "[2001:db8:9::2]:7070", former: str = "", registered: str = "") -> str:
+        address = NodeAddress("", [master], former, registered=registered, can_use_mesh=True)
+        await address.find()
+        return address.value if address.assigned.is_set() else ""
+
+    async def work() -> None:
+        ip("address add 2001:db8:1::11/64 dev e nodad")
+        ip("route add ::/0 via 2001:db8:1::1")
+        assert await found() == "2001:db8:1::11"
+        # It waits for DHCP after a boot.
+        assert await found(registered="192.168.1.11") == ""
+        make_home_network()
+        assert await found() == "192.168.1.11"
+        assert await found(former="2001:db8:5::11") == "2001:db8:1::11"
+        for at_this_site in ("[2001:db8:1::2]:7070", "[fd00::2]:7070"):
+            assert await found(at_this_site) == "2001:db8:1::11"
+
+        # Without a mesh, all nodes need one IP family.
+        address = NodeAddress("", ["[2001:db8:9::2]:7070"], can_use_mesh=True)
+        await address.find()
+        assert address.second_address == "2001:db8:1::11"
+        address.require_masters_family()
+        await address.find()
+        assert (address.value, address.second_address) == ("2001:db8:1::11", "")
+
+    apart(work)

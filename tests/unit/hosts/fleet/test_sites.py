@@ -93,6 +93,13 @@ def test_a_master_behind_a_dns_name_advertises_its_own_address_and_has_the_name_
     assert (places[0].master_address, findings) == (NAME, {})
 
 
+def test_a_host_behind_nat_is_known_by_ipv4_beside_a_master_on_the_ipv6_internet():
+    vm = MachineFacts(address="2001:db8:1::2", default_address="2001:db8:1::2")
+    pi = MachineFacts(address="2001:db8:2::11", default_address="192.168.1.11")
+    assert [topology.node_address(each, [vm, pi]) for each in (vm, pi)] == [vm.address, "192.168.1.11"]
+    assert topology.node_address(pi, [pi]) == pi.address
+
+
 def test_a_vm_that_cannot_reach_its_own_public_address_advertises_its_private_one():
     places, findings = survey(VM, PI1, is_blocked=lambda probe: probe.source == probe.target)
     assert (places[0], findings) == (Place(0, PUBLIC, is_hub=True), {})
