@@ -5,8 +5,10 @@ This module runs the checks, applies the fixes for --fix, and prints the report.
 """
 
 import os
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 
+from orchestra.base.checks import Checks
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.restic.locating import find_restic
 from orchestra.base.system.portability import IS_LINUX, SYSTEM_NAME, linux_only_error
@@ -16,11 +18,12 @@ from orchestra.cli.flags import Flag
 from orchestra.cli.printing.mesh import one_per_pair, paths_table
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.doctor_cluster import ClusterChecks
+from orchestra.cli.verbs.doctor_cluster import SEE_TRACEBACK, ClusterChecks
 from orchestra.hosts.doctor.backups import restic_findings
 from orchestra.hosts.doctor.clocks import clock_skew_findings
+from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import kubelet_port_findings
-from orchestra.hosts.doctor.host import host_findings
+from orchestra.hosts.doctor.host import host_checks
 from orchestra.hosts.doctor.local_machine import (
     apply_fix,
     local_facts,
@@ -32,6 +35,7 @@ from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
+from orchestra.objects.findings.failed_checks import FAILED_CHECK, failed_check_findings
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.findings.mesh_status import PathData
 
@@ -54,31 +58,46 @@ class _DoctorReport:
 
     @property
     def is_ok(self) -> bool:
-        return not any(each.is_fatal for each in (*self.machine, *self.cluster))
+        findings = (*self.machine, *self.cluster)
+        return not any(each.is_fatal or each.id.startswith(FAILED_CHECK) for each in findings)
 
 
 def _machine_findings(
     purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
 ) -> list[Finding]:
-    facts = local_facts(purpose)
-    found = host_findings(facts, purpose)
-    found += rootless_findings(purpose)
-    found += route_findings(facts, purpose, has_routes=cluster.has_routes)
+    checks = Checks(quotes_errors=True)
+    found: list[Finding] = []
+    with checks.guard("this machine"):
+        facts = local_facts(purpose)
+        for name, check in _machine_checks(facts, purpose, cluster, wants_mirrors=wants_mirrors).items():
+            with checks.guard(name):
+                found += check()
+    return [*found, *failed_check_findings(checks.failures, SEE_TRACEBACK)]
+
+
+def _machine_checks(
+    facts: MachineFacts, purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
+) -> dict[str, Callable[[], Iterable[Finding]]]:
+    checks = host_checks(facts, purpose)
+    checks["rootless agents"] = lambda: rootless_findings(purpose)
+    checks["the ingress proxy"] = lambda: route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
-        found += kubelet_port_findings(facts.firewalls, purpose.kubelet_port)
+        checks["the kubelet's port"] = lambda: kubelet_port_findings(facts.firewalls, purpose.kubelet_port)
     if facts.is_in_mesh and purpose.has_pod_network:
-        found += implementation_findings(facts, has_wireguard_go=bool(find_wireguard_go()))
-        found += mesh_firewall_findings(facts)
-    found += restic_findings(
+        checks["WireGuard"] = lambda: implementation_findings(
+            facts, has_wireguard_go=bool(find_wireguard_go())
+        )
+        checks["WireGuard's port"] = lambda: mesh_firewall_findings(facts)
+    checks["restic"] = lambda: restic_findings(
         facts, purpose, has_restic=bool(find_restic()), is_used_on_nodes=cluster.lacks_restic
     )
     if wants_mirrors or cluster.uses_mirrors or facts.has_mirrored_volumes:
-        found += mirror_findings(facts, purpose)
-    if cluster.clock is not None:
-        found += clock_skew_findings(
-            facts, reference=cluster.clock, reference_name="the master's", is_master=MASTER in purpose.roles
+        checks["DRBD"] = lambda: mirror_findings(facts, purpose)
+    if (clock := cluster.clock) is not None:
+        checks["the clock's offset"] = lambda: clock_skew_findings(
+            facts, reference=clock, reference_name="the master's", is_master=MASTER in purpose.roles
         )
-    return found
+    return checks
 
 
 def _apply_fixes(session: Session, findings: list[Finding]) -> tuple[list[str], bool]:
@@ -182,7 +201,12 @@ def _examine_machine(session: Session, cluster: ClusterChecks) -> tuple[_DoctorR
     """Examines this machine, and repairs it with --fix. Returns the report, and whether every fix worked."""
     options = session.options
     # An invalid config file or a stopped daemon becomes a finding.
-    purpose, setup_findings = local_purpose()
+    purpose = MachinePurpose()
+    setup_findings: list[Finding] = []
+    checks = Checks(quotes_errors=True)
+    with checks.guard("this machine's roles"):
+        purpose, setup_findings = local_purpose()
+    setup_findings += failed_check_findings(checks.failures, SEE_TRACEBACK)
     # Without a detected role or --role, a machine whose CLI is configured for an API server is taken for a
     # user's workstation, with no role. Any other may be about to join a cluster, so both roles are checked.
     default_roles = () if session.settings.is_server_configured else ROLES
@@ -206,7 +230,7 @@ COMMANDS = (
     Command(
         "doctor",
         "Find problems of this machine and of the cluster, and suggest a remedy for each. The exit code is 1 "
-        "if a fix fails, or if a problem is fatal: the cluster cannot work until it is fixed.",
+        "if a check or a fix fails, or if a problem is fatal: the cluster cannot work until it is fixed.",
         "[options]",
         (
             Flag(

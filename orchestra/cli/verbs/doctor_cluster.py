@@ -7,10 +7,11 @@ examination fail, and any other is a warning.
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Sequence
-from typing import Final, TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from orchestra import __version__
+from orchestra.base.checks import Checks
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
@@ -34,6 +35,7 @@ from orchestra.hosts.doctor.backups import backup_findings, finding_of
 from orchestra.hosts.doctor.facts import ClockOffset
 from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
+from orchestra.objects.findings.failed_checks import failed_check_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.mesh import doctor_findings
 from orchestra.objects.findings.mesh_status import MemberData, mesh_data
@@ -56,9 +58,10 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, storage
 from orchestra.pb.trust_v1_pb2 import SECURE
 
-T = TypeVar("T")
-
+SEE_TRACEBACK: Final = "try again; if it fails again, report it with the traceback on standard error"
 _MASTER_TIMEOUT_SECONDS: Final = 10
+# How long a check may take, unless --request-timeout allows more.
+_CHECK_SECONDS: Final = 60.0
 # These select the Services of metrics-server and Prometheus, as their usual manifests and charts label them.
 _SCRAPER_SELECTORS = (
     "k8s-app in (kubelet,metrics-server)",
@@ -77,6 +80,10 @@ class ClusterChecks:
     def __init__(self, session: Session) -> None:
         self._session = session
         self._members: Sequence[api.ClusterMember] = ()
+        self._nodes: Sequence[core.Node] = ()
+        self._checks = Checks(quotes_errors=True)
+        # Whether a check has lost the cluster. Further checks would only wait for the same error.
+        self._is_unavailable = False
         # False if the user has configured no server, and no master answers at the default local address.
         self.exists = True
         # Whether Orchestra's own ingress controller serves any Ingress. If so, `orchestra doctor` also checks
@@ -98,35 +105,63 @@ class ClusterChecks:
         self.clock: ClockOffset | None = None
 
     async def run(self) -> None:
-        """Runs all checks. An error of the API becomes a finding, and is not raised."""
+        """Runs all checks. An error becomes a finding, and is not raised."""
         session = self._session
         started_at = time.monotonic()
         try:
             version = (await session.client.version()).version
-            members = await self._fetch_or_skip("the masters", fetch_members_with_health(session))
-            members_list = members.members if members else ()
-            self._members = members_list
-            views = await self._fetch_views(members_list)
-            self.findings += masters.master_findings(members_list, views)
-            self.findings += masters.link_findings(views)
-            if members_list and not any(each.leader for each in members_list):
-                self.skipped.append("nodes and pods (no master leads)")
-                return
-            # A single master has already reported its version above.
-            versions = (
-                await asyncio.gather(*map(self._fetch_version, members_list)) if len(members_list) > 1 else []
-            )
-            await self._check_cluster_state(
-                dict(filter(None, versions)) or {session.settings.server: version}
-            )
         except OrchestraError as error:
             self._record_failure(error)
+            return
+        await self._run_check("the masters", self._check_masters)
+        has_leader = not self._members or any(each.leader for each in self._members)
+        if has_leader:
+            await self._check_cluster_state(version)
+        else:
+            self.skipped.append("nodes and pods (no master leads)")
+        self.findings += failed_check_findings(self._checks.failures, SEE_TRACEBACK)
+        if self._is_unavailable or not has_leader:
             return
         # `session.now_ns()` is the time by the master's clock.
         offset_seconds = session.now_ns() / NS_PER_SECOND - time.time()
         # The master's clock was read at some moment during the calls above. One more second is a margin.
         uncertainty_seconds = time.monotonic() - started_at + 1
         self.clock = ClockOffset(offset_seconds - uncertainty_seconds, offset_seconds + uncertainty_seconds)
+
+    async def _run_check(self, subject: str, check: Callable[[], Awaitable[None]]) -> None:
+        """Runs one check. If it is forbidden or unsupported, records `subject` as skipped."""
+        if self._is_unavailable:
+            self.skipped.append(f"{subject} (the cluster does not answer)")
+            return
+        seconds = max(_CHECK_SECONDS, 2 * (self._session.options.request_timeout or 0))
+        async with self._checks.within(subject, seconds):
+            try:
+                await check()
+            except (Unauthorized, Unavailable, DeadlineExceeded) as error:
+                if isinstance(error, Unauthorized) or not await self._answers():
+                    self._is_unavailable = True
+                    self._record_failure(error)
+                else:
+                    self.findings += failed_check_findings({subject: f"has failed: {error}"}, "try again")
+            except Forbidden:
+                self.skipped.append(f"{subject} (your role does not allow it)")
+            except NotSupported:
+                self.skipped.append(f"{subject} (this master does not report that)")
+
+    async def _answers(self) -> bool:
+        """Whether the cluster still answers a read, with the object or with a refusal."""
+        try:
+            async with asyncio.timeout(_MASTER_TIMEOUT_SECONDS):
+                await self._session.client.list(NODE, limit=1)
+        except (ApiError, TimeoutError) as error:
+            return isinstance(error, Forbidden)
+        return True
+
+    async def _check_masters(self) -> None:
+        self._members = (await fetch_members_with_health(self._session)).members
+        views = await self._fetch_views(self._members)
+        self.findings += masters.master_findings(self._members, views)
+        self.findings += masters.link_findings(views)
 
     async def _fetch_views(self, members: Sequence[api.ClusterMember]) -> masters.Views:
         """Returns each master's own list of the members, by its member ID. A sole master is not asked."""
@@ -157,44 +192,63 @@ class ClusterChecks:
         is_fatal = self._session.settings.is_server_configured
         self.findings.append(Finding(str(error), remedy, is_fatal=is_fatal))
 
-    async def _check_cluster_state(self, versions: dict[str, str]) -> None:
-        """Runs the checks that need a Raft leader. `versions` has each master's Orchestra version by name."""
-        client = self._session.client
-        if status := await self._fetch_or_skip("the master's parts", client.status(try_masters=True)):
-            tree = api.ActorsResponse(process=f"master/{status.master}", actors=status.actors)
-            self.findings += cluster.actor_findings(tree)
-            self.findings += masters.detour_findings(status.detours, self._members)
-        nodes = await self._fetch_or_skip("the nodes", client.list(NODE))
-        if nodes is not None:
-            self.findings += cluster.node_findings(nodes.items)
-        if nodes is not None:
-            await self._fetch_or_skip("the mesh", self._check_mesh())
-        self.findings += version_findings(__version__, versions, nodes.items if nodes else ())
-        if problems := await self._fetch_or_skip(
-            "applications and routes", problem_findings(self._session, on_skipped=self.skipped.append)
-        ):
-            self.findings += problems
-        volumes = await self._fetch_or_skip("the volumes", client.list(PERSISTENT_VOLUME))
-        if volumes is not None:
-            self.findings += volume_findings(volumes.items)
-            await self._check_mirrors(volumes.items, nodes.items if nodes else ())
-        if extensions := await self._fetch_or_skip("webhooks and APIServices", client.check_extensions()):
-            self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
-        # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
-        with contextlib.suppress(NotFound):
-            await self._fetch_or_skip(
-                "routes and network policies", self._check_routes_and_policies(nodes.items if nodes else ())
-            )
-        await self._fetch_or_skip("the backups", self._check_backups())
+    async def _check_cluster_state(self, version: str) -> None:
+        """Runs the checks that need a Raft leader. `version` is that of the session's master."""
+        await self._run_check("the master's parts", self._check_actors)
+        await self._run_check("the nodes", self._check_nodes)
+        if self._nodes:
+            await self._run_check("the mesh", self._check_mesh)
+        await self._run_check("the versions", lambda: self._check_versions(version))
+        await self._run_check("applications and routes", self._check_applications)
+        await self._run_check("the volumes", self._check_volumes)
+        await self._run_check("webhooks and APIServices", self._check_extensions)
+        await self._run_check("routes and network policies", self._check_routes_and_policies)
+        await self._run_check("the backups", self._check_backups)
+        await self._run_check("the scrapers of metrics", self._find_scrapers)
+        await self._run_check("the cluster's security", self._check_security)
+
+    async def _check_actors(self) -> None:
+        status = await self._session.client.status(try_masters=True)
+        tree = api.ActorsResponse(process=f"master/{status.master}", actors=status.actors)
+        self.findings += cluster.actor_findings(tree)
+        self.findings += masters.detour_findings(status.detours, self._members)
+
+    async def _check_nodes(self) -> None:
+        self._nodes = (await self._session.client.list(NODE)).items
+        self.findings += cluster.node_findings(self._nodes)
+
+    async def _check_versions(self, own: str) -> None:
+        # A single master has already reported its version.
+        members = self._members if len(self._members) > 1 else ()
+        versions = dict(filter(None, await asyncio.gather(*map(self._fetch_version, members))))
+        self.findings += version_findings(
+            __version__, versions or {self._session.settings.server: own}, self._nodes
+        )
+
+    async def _check_applications(self) -> None:
+        self.findings += await problem_findings(self._session, on_skipped=self.skipped.append)
+
+    async def _check_volumes(self) -> None:
+        volumes = (await self._session.client.list(PERSISTENT_VOLUME)).items
+        self.findings += volume_findings(volumes)
+        await self._check_mirrors(volumes, self._nodes)
+
+    async def _check_extensions(self) -> None:
+        extensions = await self._session.client.check_extensions()
+        self.findings += (Finding(each.problem, each.remedy, each.fatal) for each in extensions.faults)
+
+    async def _find_scrapers(self) -> None:
         for selector in _SCRAPER_SELECTORS:
             # A user who may not list Services only loses a check of the firewall.
             with contextlib.suppress(Forbidden):
-                self.has_scrapers |= bool((await client.list(SERVICE, labels=selector)).items)
-        security = await self._fetch_or_skip("the cluster's security", client.security_status())
+                self.has_scrapers |= bool((await self._session.client.list(SERVICE, labels=selector)).items)
+
+    async def _check_security(self) -> None:
+        security = await self._session.client.security_status()
         # Only at SECURE do all requests need credentials.
-        if security and security.stage != SECURE:
+        if security.stage != SECURE:
             self.findings.append(_INSECURE_CLUSTER)
-        if security and security.has_sign_in:
+        if security.has_sign_in:
             from orchestra.cli.sign_in.checks import fetch_statuses, sign_in_findings
 
             statuses, silent_masters = await fetch_statuses(self._session)
@@ -241,9 +295,15 @@ class ClusterChecks:
         self.findings += doctor_findings(status)
         self.mesh_members = mesh_data(status)["members"]
 
-    async def _check_routes_and_policies(self, nodes: Sequence[core.Node]) -> None:
+    async def _check_routes_and_policies(self) -> None:
         client = self._session.client
-        if (await client.list(NETWORK_POLICY, limit=1)).items:
+        nodes = self._nodes
+        try:
+            policies = await client.list(NETWORK_POLICY, limit=1)
+        except NotFound:
+            # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
+            return
+        if policies.items:
             self.findings += edge.policy_findings(nodes)
         own_classes = served_names([*(await client.list(INGRESS_CLASS)).items])
         ingresses = [each for each in (await client.list(INGRESS)).items if class_of(each) in own_classes]
@@ -257,18 +317,6 @@ class ClusterChecks:
             ports = [port_of(published, has_tls=each) for each in (False, True)]
             failures = await asyncio.gather(*(why_unreached(address, port) for port in ports))
             self.findings += edge.unreachable_port_findings(dict(zip(ports, failures, strict=True)))
-
-    async def _fetch_or_skip(self, subject: str, request: Awaitable[T]) -> T | None:
-        """Returns a request's result. If it is forbidden or unsupported, records `subject` as skipped."""
-        try:
-            return await request
-        except Unauthorized:
-            raise
-        except Forbidden:
-            self.skipped.append(f"{subject} (your role does not allow it)")
-        except NotSupported:
-            self.skipped.append(f"{subject} (this master does not report that)")
-        return None
 
     async def _fetch_version(self, member: api.ClusterMember) -> tuple[str, str] | None:
         """Returns a master's name and Orchestra version, or None if the master does not answer."""

@@ -4,6 +4,7 @@ The cluster may be a local one of `orchestra up`, one that is installed on this 
 it does not answer, the command says why that is likely, and how to start it or get one.
 """
 
+import asyncio
 import os
 import shlex
 from functools import partial
@@ -13,7 +14,7 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
-    Forbidden,
+    InternalError,
     NotSupported,
     Unauthorized,
     Unavailable,
@@ -45,6 +46,8 @@ _UNHEALTHY: Final = 1
 _NOT_RUNNING: Final = 3
 # How long to wait for the overview. The masters hold a request while they have no leader.
 _OVERVIEW_SECONDS: Final = 20.0
+# How long to wait for what only adds to the answer.
+_DETAIL_SECONDS: Final = 10.0
 # The longest lists that the leader returns.
 _ITEMS_MAX: Final = 200
 
@@ -65,13 +68,13 @@ async def _status(session: Session) -> int:
     except Unauthorized as error:
         _print_refused(session, address, error)
         return _UNHEALTHY
-    except (Unavailable, DeadlineExceeded, NotSupported) as error:
+    except (Unavailable, DeadlineExceeded, NotSupported, InternalError) as error:
         if not version:
             _print_unreachable(session, local, record, address, error)
             return _NOT_RUNNING
-        verdict = "is too old for this command" if isinstance(error, NotSupported) else "no leader responds"
+        verdict, command = await _why_no_overview(session, error)
         heading = _table(f"Cluster:\tanswers, but {verdict}", address)
-        _print(session, heading, format_error(error), [f"For details: {_command(session, 'cluster-info')}"])
+        _print(session, heading, format_error(error), [f"For details: {_command(session, command)}"])
         return _UNHEALTHY
     result = printing.verdict_of(overview)
     backups = await _fetch_backups(session) or Report()
@@ -98,6 +101,22 @@ async def _status(session: Session) -> int:
     return _HEALTHY if result.is_healthy else _UNHEALTHY
 
 
+async def _why_no_overview(session: Session, error: ApiError) -> tuple[str, str]:
+    """Returns what is wrong with a cluster that answers without an overview, and the command for details."""
+    if isinstance(error, NotSupported):
+        return "is too old for this command", "cluster-info"
+    if isinstance(error, InternalError):
+        return "the check of its health has failed", "doctor"
+    try:
+        async with asyncio.timeout(_DETAIL_SECONDS):
+            leaders = [each.name for each in (await session.client.members()).members if each.leader]
+    except (ApiError, TimeoutError):
+        leaders = []
+    if leaders:
+        return f"its leader {leaders[0]} reports no overview", "doctor"
+    return "no leader responds", "cluster-info"
+
+
 async def _print_as_data(session: Session) -> int:
     """Prints a document with the same keys whether or not the cluster answers."""
     from orchestra.cli.printing.structured import FORMATTERS
@@ -107,7 +126,7 @@ async def _print_as_data(session: Session) -> int:
     try:
         version = (await session.client.version()).version
         overview = await _fetch_overview(session)
-    except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported) as error:
+    except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported, InternalError) as error:
         verdict = printing.Verdict(False, error.message)
         code = _UNHEALTHY if version or isinstance(error, Unauthorized) else _NOT_RUNNING
     else:
@@ -130,8 +149,9 @@ async def _print_as_data(session: Session) -> int:
 async def _fetch_backups(session: Session) -> Report | None:
     """Returns None if the masters do not tell. The backups' problems are in the overview anyway."""
     try:
-        return await session.client.backups.report()
-    except (Forbidden, NotSupported, Unavailable, DeadlineExceeded):
+        async with asyncio.timeout(_DETAIL_SECONDS):
+            return await session.client.backups.report()
+    except (ApiError, TimeoutError):
         return None
 
 

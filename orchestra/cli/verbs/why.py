@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from orchestra.base.checks import Checks
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -294,9 +295,16 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
     if len(named) > _SUBJECTS_MAX:
         raise UsageError(f"why explains at most {_SUBJECTS_MAX} objects at once")
     workloads = list(filter(_makes_pods, named))
-    results = await _simulate_scheduling(session, cluster, workloads, files={}) if workloads else []
+    results = []
+    checks = Checks(passes=(OrchestraError,), quotes_errors=True)
+    with checks.guard("the scheduling"):
+        results = await _simulate_scheduling(session, cluster, workloads, files={}) if workloads else []
     placements = {id(each.asked): each for each in results}
     diagnoses = await session.gather(_diagnose(session, obj, cluster) for obj in named)
+    for name, failure in checks.failures.items():
+        if not all(each.steps for each in diagnoses):
+            raise OrchestraError(f"the check of {name} {failure}")
+        session.warn(printable(f"Warning: the check of {name} {failure}"))
     pairs = zip(named, diagnoses, strict=True)
     is_application = _is_bare_name(session.arguments) and kind_of(named[0]) is not POD
     answers = [

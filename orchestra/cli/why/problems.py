@@ -22,7 +22,7 @@ _PROBLEMS_MAX: Final = 200
 _EXPLAINED_MAX: Final = 20
 _SUMMARY_SECONDS: Final = 5.0
 # The doctor has its own findings for the other problems outside of namespaces.
-_KNOWN_ONLY_TO_LEADER: Final = re.compile("node/.+/disk(/.*)?|notification/.+")
+_KNOWN_ONLY_TO_LEADER: Final = re.compile("node/.+/disk(/.*)?|notification/.+|check/.+")
 # The overview reports static pods with the same name on different nodes as one subject of this made-up kind.
 _STATIC_PODS: Final = "StaticPods"
 
@@ -47,7 +47,9 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
     if len(summary.problems) == _PROBLEMS_MAX:
         on_skipped(f"further applications and routes (only the first {_PROBLEMS_MAX} problems are listed)")
     of_leader = [
-        Finding(printable(_as_clause(each.text)), printable(_as_clause(each.remedy)), is_fatal=False)
+        Finding(
+            printable(_as_clause(each.text)), printable(_as_clause(each.remedy)), is_fatal=False, id=each.id
+        )
         for each in summary.problems
         if not each.subject.name and _KNOWN_ONLY_TO_LEADER.fullmatch(each.id)
     ]

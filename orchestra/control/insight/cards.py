@@ -42,14 +42,15 @@ def card_of(index: ClusterIndex, name: ObjectName, entry: IndexEntry, fill: Card
     """Returns the cached card of an entry, or builds it. The caller must have computed `entry.health`."""
     if entry.card is None:
         assert entry.health is not None
-        entry.card = pb.Card(
+        card = entry.card = pb.Card(
             key=name.key,
             ref=name.ref,
             state=entry.health.state,
             status=entry.health.status,
             pod_count=len(entry.pods),
         )
-        fill(index, name, entry, entry.card)
+        if failure := index.checks.attempt("a card", lambda: fill(index, name, entry, card), str):
+            card.status += f" (the check of its details {failure})"
     return entry.card
 
 

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
 from orchestra.base.clock import Clock
 from orchestra.control.insight import health
 from orchestra.control.insight.addresses import Addresses, GatewayUrlLookup, no_urls
@@ -133,6 +134,10 @@ class EntryList:
         _add_to_count(self.counts, name.namespace, (name.kind, name.group, entry_health.state), step)
 
 
+def _unchecked_row(pod: core.Pod, failure: str) -> PodRow:
+    return PodRow(health.unchecked(failure), pod.spec.nodeName, ObjectName.of(pod), "", 0, 0)
+
+
 def _add_to_count(counts: "dict[str, Counter[K]]", namespace: str, key: K, step: int) -> None:
     """Adds `step` to a count of a namespace, and to the total of all namespaces."""
     for scope in {"", namespace}:
@@ -148,12 +153,13 @@ class ClusterIndex:
     """The three lists of the overview, and the counts of pods. It uses about 500 bytes of memory per pod."""
 
     def __init__(self, informers: Informers, clock: Clock) -> None:
+        self.checks = Checks()
         self.informers = informers
         self.find = informers.find
         self._clock = clock
-        self.nodes = EntryList(self._evaluate_node)
-        self.applications = EntryList(self._evaluate_application)
-        self.claims = EntryList(self._evaluate_claim)
+        self.nodes = EntryList(partial(self._evaluate, "a node", self._evaluate_node))
+        self.applications = EntryList(partial(self._evaluate, "an application", self._evaluate_application))
+        self.claims = EntryList(partial(self._evaluate, "a claim", self._evaluate_claim))
         self._lists = self.nodes, self.applications, self.claims
         # By namespace, the number of pods in each state. The namespace "" counts all.
         self.pod_counts: dict[str, Counter[int]] = {}
@@ -204,8 +210,21 @@ class ClusterIndex:
         new: Any,
     ) -> None:
         """Calls `handler(obj, old, new)`, where `obj` is `new`, or `old` if the object was deleted."""
-        handler(old if new is None else new, old, new)
+        obj = old if new is None else new
+        # A later change does not make up for a lost one, so the failure stays until the index is rebuilt.
+        name = "the changes of objects"
+        if failure := self.checks.attempt(name, lambda: handler(obj, old, new), str):
+            self.checks.failures[name] = failure
         self.changed.set()
+
+    def _evaluate(
+        self,
+        check: str,
+        evaluate: Callable[[ObjectName, IndexEntry], Health | None],
+        name: ObjectName,
+        entry: IndexEntry,
+    ) -> Health | None:
+        return self.checks.attempt(check, lambda: evaluate(name, entry), health.unchecked)
 
     async def refresh(self) -> bool:
         """Brings the health of all entries up to date, and returns whether anything may have changed."""
@@ -228,7 +247,9 @@ class ClusterIndex:
     def _pod_changed(self, pod: core.Pod, old: core.Pod | None, new: core.Pod | None) -> None:
         key = pod.metadata.namespace, pod.metadata.name
         before = self._rows.get(key)
-        row = None if new is None else self._row_of(new)
+        row = None
+        if new is not None:
+            row = self.checks.attempt("a pod", lambda: self._row_of(pod), partial(_unchecked_row, pod))
         # An application's Services are found by matching their selectors against its pod template's labels.
         # If it is not a built-in workload, the labels of one of its pods are used instead.
         uses_pod_labels = row is not None and row.application.workload is None

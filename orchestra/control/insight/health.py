@@ -69,6 +69,11 @@ class Health(NamedTuple):
     due_ns: int = 0
 
 
+def unchecked(failure: str) -> Health:
+    """Stands in for the health of an object whose evaluation has failed."""
+    return Health(BAD, f"Its check {failure}")
+
+
 def of_pod(pod: core.Pod, now_ns: int) -> Health:
     """Evaluates a pod. The status is that of `kubectl get pods`, unless that would hide a problem."""
     status, _, restarts, restarted_ns = summary_of(pod)

@@ -23,6 +23,7 @@ from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.control.scheduling.advice.formatting import as_sentence
 from orchestra.objects import kinds
+from orchestra.objects.findings.failed_checks import failed_check_findings
 from orchestra.objects.findings.finding import Finding, id_from_text
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
@@ -349,7 +350,14 @@ class _Viewer:
         for each in route_problems:
             if each.observation.state == pb.BAD and explained.isdisjoint(each.applications):
                 summary.bad_routes[each.subject.kind] += 1
-        problems = [*self._problems(summary, explained), *map(self._route_problem, route_problems[:limit])]
+        problems = [
+            *(_problem_of_finding(each, is_bad=True) for each in publisher.failed_checks),
+            *self._listed("the masters", self._master_problems()),
+            *self._listed("the nodes", self._node_problems(summary)),
+            *self._listed("the applications", self._application_problems(summary, explained)),
+            *self._listed("the volumes", self._volume_problems(summary)),
+            *self._listed("the routes", map(self._route_problem, route_problems[:limit])),
+        ]
         problems.sort(key=lambda problem: problem.state != pb.BAD)
         if self._sees_masters or kinds.NODE in self._listable:
             # Injected faults come first, because they may explain all the rest.
@@ -383,16 +391,17 @@ class _Viewer:
         summary.more_problems += len(items[limit:])
         return items[:limit]
 
-    def _problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
-        """`explained` has the applications for which the caller gets the problem of a Service or a route."""
+    def _listed(self, subject: str, problems: Iterable[pb.Problem]) -> list[pb.Problem]:
+        """Consumes a lazy iterable. If that raises an error, the result is a problem that says so."""
+        name = f"the problems of {subject}"
 
-        def needs_own_problem(name: ObjectName) -> bool:
-            health = index.applications.by_name[name].health
-            is_repeated = name in explained and health is not None and health.status.endswith(UNREACHABLE)
-            return self._sees_application(name) and not is_repeated
+        def failed(failure: str) -> list[pb.Problem]:
+            return [_problem_of_finding(each, is_bad=True) for each in failed_check_findings({name: failure})]
 
+        return self._publisher.checks.attempt(name, lambda: list(problems), failed)
+
+    def _master_problems(self) -> Iterator[pb.Problem]:
         publisher = self._publisher
-        index = self._publisher.index
         if self._sees_masters:
             is_bad = any(each.state == pb.BAD for each in publisher.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
@@ -401,8 +410,11 @@ class _Viewer:
             # They name the data of all namespaces.
             if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:
                 yield from publisher.backup_problems
+
+    def _node_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
+        publisher = self._publisher
         if kinds.NODE in self._listable:
-            yield from self._problems_of_entries(index.nodes, lambda name: True, summary)
+            yield from self._problems_of_entries(publisher.index.nodes, lambda name: True, summary)
             # Nodes that are not ready are listed as BAD entries, so skip the finding that would repeat them.
             node_findings = publisher.node_and_volume_findings.of_nodes
             yield from (
@@ -410,7 +422,20 @@ class _Viewer:
             )
             yield from map(_problem_of_finding, publisher.mesh_findings)
             yield from map(_problem_of_finding, publisher.disk_findings)
-        yield from self._problems_of_entries(index.applications, needs_own_problem, summary)
+
+    def _application_problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
+        """`explained` has the applications for which the caller gets the problem of a Service or a route."""
+        applications = self._publisher.index.applications
+
+        def needs_own_problem(name: ObjectName) -> bool:
+            health = applications.by_name[name].health
+            is_repeated = name in explained and health is not None and health.status.endswith(UNREACHABLE)
+            return self._sees_application(name) and not is_repeated
+
+        yield from self._problems_of_entries(applications, needs_own_problem, summary)
+
+    def _volume_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
+        publisher = self._publisher
         if kinds.PERSISTENT_VOLUME in self._listable:
             volume_findings = self._first(publisher.node_and_volume_findings.of_volumes, summary)
             yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)
@@ -441,7 +466,7 @@ def _by_state(counts: Iterable[tuple[int, int]]) -> Mapping[str, int]:
 
 def _problem_of_finding(finding: Finding, *, is_bad: bool = False) -> pb.Problem:
     return pb.Problem(
-        state=pb.BAD if is_bad or finding.is_fatal else pb.BUSY,
+        state=pb.BAD if is_bad or finding.is_fatal or finding.is_outage else pb.BUSY,
         text=f"{as_sentence(finding.problem)}.",
         remedy=f"{as_sentence(finding.remedy)}.",
         id=finding.id,

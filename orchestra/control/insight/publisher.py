@@ -10,25 +10,30 @@ The publisher works only while there are viewers. It publishes:
 - the doctor's findings for masters, Nodes and PersistentVolumes;
 - the problems of Ingresses, Gateways, Gateway API routes and Services;
 - the rates of the requests that the proxies serve.
+
+Each check is isolated. One that raises or hangs keeps its last results, and is listed in `failed_checks`.
 """
 
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.errors import Unavailable
+from orchestra.base.checks import Checks
+from orchestra.base.errors import InternalError, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.cluster_index import ClusterIndex
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
 from orchestra.objects.findings.cluster import DiskUsage, actor_findings, disk_findings, node_findings
+from orchestra.objects.findings.failed_checks import failed_check_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import master_findings
 from orchestra.objects.findings.volumes import volume_findings
@@ -58,6 +63,9 @@ _BURST_SECONDS: Final = 5.0
 _LINGER_SECONDS: Final = 60.0
 # With more Nodes and PersistentVolumes than this, their findings are computed in a thread.
 _FEW_NODES_AND_VOLUMES: Final = 200
+# A poll that takes longer counts as hanging, and a new viewer waits no longer for the checks of routes.
+# It is below a client's default deadline.
+_CHECK_SECONDS: Final = 8.0
 _NODE_AND_VOLUME_KINDS: Final = kinds.NODE, kinds.PERSISTENT_VOLUME
 
 
@@ -68,19 +76,25 @@ class NodeAndVolumeFindings:
     of_nodes: Sequence[Finding] = ()
     of_volumes: Sequence[Finding] = ()
     allocatable: pb.Amounts | None = None
+    failures: Mapping[str, str] = field(default_factory=dict)
 
 
 def _find_node_and_volume_faults(
-    nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]
+    checks: Checks, nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]
 ) -> NodeAndVolumeFindings:
-    amounts = [allocatable_of(node) for node in nodes if is_ready(node)]
-    total = {
-        field: sum(getattr(each, field) for each in amounts) for field in ("cores", "memory_bytes", "pods")
-    }
-    by_name = sorted(nodes, key=lambda node: node.metadata.name)
-    return NodeAndVolumeFindings(
-        list(node_findings(by_name)), list(volume_findings(volumes)), pb.Amounts(**total)
-    )
+    of_nodes: list[Finding] = []
+    of_volumes: list[Finding] = []
+    total = pb.Amounts()
+    with checks.guard("the nodes"):
+        of_nodes += node_findings(sorted(nodes, key=lambda node: node.metadata.name))
+    with checks.guard("the volumes"):
+        of_volumes += volume_findings(volumes)
+    with checks.guard("the nodes' capacity"):
+        for each in map(allocatable_of, filter(is_ready, nodes)):
+            total.cores += each.cores
+            total.memory_bytes += each.memory_bytes
+            total.pods += each.pods
+    return NodeAndVolumeFindings(of_nodes, of_volumes, total, dict(checks.failures))
 
 
 class OverviewPublisher:
@@ -93,6 +107,9 @@ class OverviewPublisher:
         self._hub = sources.hub
         self._route_monitor: RouteCheckMonitor | None = None
         self._masters = masters
+        self.checks = Checks()
+        # Separate from `checks`, because they may run in a thread.
+        self._node_and_volume_checks = Checks()
         self.index = ClusterIndex(self._hub.informers, self._clock)
         self.node_and_volume_findings = NodeAndVolumeFindings()
         self.masters: Sequence[pb.Master] = ()
@@ -128,19 +145,23 @@ class OverviewPublisher:
         # Whether the current index has been filled and published at least once.
         self._is_current = False
         self._has_ended = False
+        # The type of the error that has ended `run`, or "".
+        self._crash = ""
         # The index's `nodes_and_volumes_version` from which `node_and_volume_findings` was computed.
         self._findings_version = -1
 
     async def states(self) -> AsyncGenerator[None, None]:
         """Yields once the attributes are filled, and after each publication.
 
-        Raises: Unavailable when the publisher stops, because this master is no longer the leader.
+        Raises: Unavailable when this master is no longer the leader. InternalError if the publisher crashes.
         """
         self._viewers += 1
         self._has_viewer.set()
         try:
             # Check the routes again now, so that the first state reflects what the caller has just written.
-            await (await self._ensure_route_monitor()).catch_up()
+            with self.checks.guard("the latest routes"):
+                monitor = await self._ensure_route_monitor()
+                await monitor.catch_up(_CHECK_SECONDS)
             # The index sets this event at each change. Setting it here forces a publication.
             self.index.changed.set()
             awaited = self._next
@@ -151,27 +172,33 @@ class OverviewPublisher:
                     yield
         finally:
             self._viewers -= 1
+        if self._crash:
+            raise InternalError(f"the overview has crashed with {self._crash}: see the leading master's log")
         raise Unavailable("this master leads no more; retry", retry_after_ms=100)
 
     async def run(self) -> None:
         """Maintains the index whenever there are viewers, until it is cancelled."""
         self._has_ended = False
+        self._crash = ""
         try:
             while True:
                 await self._has_viewer.wait()
                 async with Supervisor("overview", rng=self._objects.rng) as tasks:
                     with contextlib.ExitStack() as stack:
-                        await self._follow_gateways(tasks)
+                        async with self.checks.within("the addresses of Gateways", _CHECK_SECONDS):
+                            await self._follow_gateways(tasks)
                         await self.index.follow(stack)
                         tasks.start("findings", self._update_findings_in_background)
                         tasks.start("sites", self._check_routes)
-                        tasks.start("traffic", self._poll_route_rates)
-                        tasks.start("mesh", self._poll_mesh)
+                        await self._start_polls(tasks)
                         await self._publish_changes()
                 # A viewer may have come while the tasks were ending.
                 if not self._viewers:
                     self._has_viewer.clear()
                 self._drop_state()
+        except Exception as error:
+            self._crash = type(error).__name__
+            raise
         finally:
             self._has_ended = True
             self._drop_state()
@@ -204,11 +231,21 @@ class OverviewPublisher:
         """The route problems by namespace. The key "" has those of all namespaces together."""
         return {} if self._route_monitor is None else self._route_monitor.problems
 
+    @property
+    def failed_checks(self) -> Sequence[Finding]:
+        """A finding for each check whose last run has raised an error or has hung."""
+        failures = self.checks.failures | self.index.checks.failures
+        failures |= self.node_and_volume_findings.failures
+        if self._route_monitor is not None:
+            failures |= self._route_monitor.checks.failures
+        return failed_check_findings(failures)
+
     def _drop_state(self) -> None:
         """Drops the index and the route monitor, to free their memory."""
         self._route_monitor = None
         self.route_rates = None
         self.mesh_findings = ()
+        self.checks.failures.clear()
         self.index.clear()
         self.index = ClusterIndex(self._hub.informers, self._clock)
         self._is_current = False
@@ -222,7 +259,6 @@ class OverviewPublisher:
         """Publishes the state after each change. Returns when there has been no viewer for a while."""
         loop = asyncio.get_running_loop()
         wanted_at = loop.time()
-        ticked_at = -_TICK_SECONDS
         usage_refreshed_at = -_USAGE_SECONDS
         published: tuple[object, ...] = ()
         while self._viewers or loop.time() < wanted_at + _LINGER_SECONDS:
@@ -236,15 +272,14 @@ class OverviewPublisher:
                 self.spent_seconds += time.thread_time() - began
             if not (self._is_current and self._has_many_nodes_and_volumes):
                 await self._update_findings()
-            if loop.time() >= ticked_at + _TICK_SECONDS:
-                ticked_at = loop.time()
-                await self._poll_masters()
             is_usage_due = loop.time() >= usage_refreshed_at + _USAGE_SECONDS
             if is_usage_due:
                 usage_refreshed_at = loop.time()
                 self.usage_version += 1
-                self.used = self._used_by_all()
-                self.disk_findings = self._filling_disks()
+                with self.checks.guard("the nodes' usage"):
+                    self.used = self._used_by_all()
+                with self.checks.guard("the nodes' disks"):
+                    self.disk_findings = self._filling_disks()
             if has_changed or is_usage_due or published != self._state_besides_index:
                 self._is_current = True
                 self.summaries = {}
@@ -278,6 +313,7 @@ class OverviewPublisher:
             self.backup_problems,
             self.route_problems,
             self.route_rates,
+            self.failed_checks,
         )
 
     @property
@@ -294,7 +330,7 @@ class OverviewPublisher:
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.node_and_volume_findings = await compute_in_thread_if(
                 self._has_many_nodes_and_volumes,
-                lambda: _find_node_and_volume_faults(nodes, volumes),
+                lambda: _find_node_and_volume_faults(self._node_and_volume_checks, nodes, volumes),
                 queue_name="insight",
             )
             self._findings_version = version
@@ -308,35 +344,57 @@ class OverviewPublisher:
                 await self._update_findings()
             await asyncio.sleep(max(_TICK_SECONDS, (loop.time() - began) * _WAIT_FACTOR))
 
-    async def _poll_route_rates(self) -> None:
-        """Asks the nodes that run the ingress proxy for their rates, so that publishing need not wait."""
-        while True:
-            rates = None
-            # A node's report is empty while the node has no routes.
-            if any(self._hub.routes.reports.values()):
-                await import_in_thread("orchestra.control.insight.route_monitoring")
-                from orchestra.control.insight.route_monitoring import current_rates
+    async def _start_polls(self, tasks: Supervisor) -> None:
+        """Polls what no informer reports. Returns when each poll that finds problems has run once."""
+        polls = (
+            ("masters", "the masters", self._poll_masters, _TICK_SECONDS),
+            ("faults", "injected faults", self._poll_faults, _TICK_SECONDS),
+            ("actors", "the masters' actors", self._poll_actors, _TICK_SECONDS),
+            ("backups", "the backups", self._poll_backups, _TICK_SECONDS),
+            ("mesh", "the mesh", self._poll_mesh, _USAGE_SECONDS),
+        )
+        rates = "the routes' traffic", self._poll_route_rates, _USAGE_SECONDS
+        tasks.start("traffic", partial(self._repeat, *rates, asyncio.Event()))
+        first_runs = [asyncio.Event() for _ in polls]
+        for (actor, name, poll, pause_seconds), has_run in zip(polls, first_runs, strict=True):
+            tasks.start(actor, partial(self._repeat, name, poll, pause_seconds, has_run))
+        for has_run in first_runs:
+            await has_run.wait()
 
-                rates, _ = await current_rates(self._hub)
-            if rates or self.route_rates:
-                self.route_rates = rates or None
+    async def _repeat(
+        self, name: str, poll: Callable[[], Awaitable[None]], pause_seconds: float, has_run: asyncio.Event
+    ) -> None:
+        while True:
+            before = self._state_besides_index
+            async with self.checks.within(name, _CHECK_SECONDS):
+                await poll()
+            has_run.set()
+            if before != self._state_besides_index:
                 self.index.changed.set()
-            await asyncio.sleep(_USAGE_SECONDS)
+            await asyncio.sleep(pause_seconds)
+
+    async def _poll_route_rates(self) -> None:
+        """Asks the nodes that run the ingress proxy for their rates."""
+        rates = None
+        # A node's report is empty while the node has no routes.
+        if any(self._hub.routes.reports.values()):
+            await import_in_thread("orchestra.control.insight.route_monitoring")
+            from orchestra.control.insight.route_monitoring import current_rates
+
+            rates, _ = await current_rates(self._hub)
+        if rates or self.route_rates:
+            self.route_rates = rates or None
 
     async def _poll_mesh(self) -> None:
-        """Asks the members of the mesh for their paths, so that publishing need not wait."""
+        """Asks the members of the mesh for their paths."""
         assigner = self._hub.sites
-        while True:
-            findings: Sequence[Finding] = ()
-            if assigner.mesh is not None or len(assigner.index.sizes) > 1:
-                await import_in_thread("orchestra.control.agents.mesh.administration")
-                from orchestra.control.agents.mesh.administration import problems
+        if assigner.mesh is None and len(assigner.index.sizes) <= 1:
+            self.mesh_findings = ()
+            return
+        await import_in_thread("orchestra.control.agents.mesh.administration")
+        from orchestra.control.agents.mesh.administration import problems
 
-                findings = await problems(assigner, self._hub.usage_queries)
-            if list(findings) != list(self.mesh_findings):
-                self.mesh_findings = findings
-                self.index.changed.set()
-            await asyncio.sleep(_USAGE_SECONDS)
+        self.mesh_findings = await problems(assigner, self._hub.usage_queries)
 
     async def _poll_masters(self) -> None:
         # There are no members with an external etcd.
@@ -352,11 +410,17 @@ class OverviewPublisher:
             )
             for each in sorted(members, key=lambda member: member.name)
         ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
+
+    async def _poll_faults(self) -> None:
         if self._masters.faults is not None:
             self.fault_findings = await self._masters.faults()
+
+    async def _poll_actors(self) -> None:
         if self._masters.actor_trees is not None:
             trees = await self._masters.actor_trees()
             self.actor_findings = [each for tree in trees for each in actor_findings(tree)]
+
+    async def _poll_backups(self) -> None:
         if self._masters.backups is not None:
             report = await self._masters.backups()
             self.backup_time = report.last_time

@@ -4,7 +4,7 @@ Each check is a pure function of the machine's facts and its purpose.
 """
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from orchestra.hosts.doctor.clocks import own_clock_findings
@@ -42,22 +42,29 @@ _INSTALL_NFT: Final = {
 
 def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]:
     """Returns the problems that keep a machine from working well in its roles, the fatal ones first."""
+    return worst_first(each for check in host_checks(facts, purpose).values() for each in check())
+
+
+def host_checks(facts: MachineFacts, purpose: MachinePurpose) -> dict[str, Callable[[], Iterable[Finding]]]:
+    """Returns the checks that apply to a machine, by what they check."""
     if not purpose.roles:
-        return []
+        return {}
     if facts.system != "Linux":
         problem = f"the machine runs {facts.system}, and masters and agents need Linux"
-        return [Finding(problem, "use a virtual machine with Linux", is_fatal=True)]
-    found = [
-        *_port_findings(facts, purpose),
-        *_data_disk_findings(facts, purpose),
-        *own_clock_findings(facts, is_master=MASTER in purpose.roles),
-    ]
-    found += _advertised_address_findings(facts, purpose)
+        return {"the system": lambda: [Finding(problem, "use a virtual machine with Linux", is_fatal=True)]}
+    checks: dict[str, Callable[[], Iterable[Finding]]] = {
+        "the ports": lambda: _port_findings(facts, purpose),
+        "the disks": lambda: _data_disk_findings(facts, purpose),
+        "the clock": lambda: own_clock_findings(facts, is_master=MASTER in purpose.roles),
+        "the advertised address": lambda: _advertised_address_findings(facts, purpose),
+    }
     if AGENT in purpose.roles:
-        found += [*_architecture_findings(facts), *_cgroup_findings(facts)]
+        checks["the architecture"] = lambda: _architecture_findings(facts)
+        checks["the control groups"] = lambda: _cgroup_findings(facts)
     if purpose.has_pod_network:
-        found += [*_network_tool_findings(facts), *_firewall_findings(facts)]
-    return worst_first(found)
+        checks["the network tools"] = lambda: _network_tool_findings(facts)
+        checks["the firewall"] = lambda: _firewall_findings(facts)
+    return checks
 
 
 def _advertised_address_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:

@@ -31,6 +31,8 @@ class Finding:
     # As in the message Problem of insight_v1.proto. The default id is `id_from_text(problem)`.
     id: str = field(default="", compare=False)
     is_quiet: bool = field(default=False, compare=False)
+    # Whether requests fail although the fault is not fatal, so that the overview shows more than a warning.
+    is_outage: bool = field(default=False, compare=False)
 
     def __str__(self) -> str:
         return f"{self.problem}. {self.remedy[:1].upper()}{self.remedy[1:]}."

@@ -134,4 +134,5 @@ def _findings(fault_type: PathFaultType, reports: list[tuple[str, PathFault]]) -
             remedy,
             is_fatal=False,
             id=f"network/{fault_type.name.lower()}",
+            is_outage=fault_type is not PathFaultType.PacketLoss,
         )

@@ -8,6 +8,8 @@ from itertools import islice
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
+from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.cluster_index import IndexEntry
 from orchestra.control.insight.formatting import command, sentence
@@ -19,6 +21,7 @@ from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.refs import STATIC_PODS, ObjectName
 from orchestra.objects import kinds
 from orchestra.objects.findings.cluster import DISK_WARNING_PERCENT
+from orchestra.objects.findings.failed_checks import FAILED_CHECK, failed_check_findings
 from orchestra.objects.findings.finding import abbreviate_names, headline
 from orchestra.objects.findings.notifications import Mute
 from orchestra.objects.kinds.families import WorkloadOrCronJob
@@ -29,6 +32,7 @@ from orchestra.pb import batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 
 REPORTS_MAX: Final = 200
+_SURVEY_SECONDS: Final = 120.0
 _DISK_RECOVERY_PERCENT: Final = DISK_WARNING_PERCENT - 2
 # How many pods of an application are searched for recent crashes.
 _PODS_MAX: Final = 50
@@ -38,10 +42,20 @@ _SECRET_BYTES: Final = range(6, 1025)
 
 async def take_survey(publisher: OverviewPublisher, mutes: Sequence[Mute]) -> "Survey":
     """Waits for the current problems. Raises: Unavailable if this master no longer leads."""
-    async with aclosing(publisher.states()) as states:
+    checks = Checks(passes=(Unavailable,))
+    survey = Survey(publisher)
+    async with (
+        checks.within("the cluster's problems", _SURVEY_SECONDS),
+        aclosing(publisher.states()) as states,
+    ):
         await anext(states)
         survey = Survey(publisher)
         await survey.fill(mutes)
+    for each in failed_check_findings(checks.failures):
+        survey.is_complete = False
+        key = ProblemKey("", each.id)
+        if not any(mute.matches(*key) for mute in mutes):
+            survey.reports[key] = Report(Severity.PROBLEM, headline(each.problem), sentence(str(each)))
     return survey
 
 
@@ -51,6 +65,8 @@ class Survey:
     def __init__(self, publisher: OverviewPublisher) -> None:
         self._publisher = publisher
         self._index = publisher.index
+        # False if a check has failed, so that the problems which it would find may be missing.
+        self.is_complete = not publisher.failed_checks
         # The problems to send. `_problems` also has quiet and muted ones, and the effects of dead nodes.
         self.reports: dict[ProblemKey, Report] = {}
         self._problems: dict[ProblemKey, pb.Problem] = {}
@@ -111,7 +127,10 @@ class Survey:
         subject = ObjectName.from_ref(problem.subject)
         secrets = await self._secrets(subject.namespace)
         severity = Severity.PROBLEM if problem.state == pb.BAD else Severity.WARNING
-        text = without_secrets(f"{sentence(problem.text)} {self._cause(subject)}", secrets)
+        cause = self._publisher.checks.attempt(
+            "a problem's cause", lambda: self._cause(subject), "The check of its cause {}.".format
+        )
+        text = without_secrets(f"{sentence(problem.text)} {cause}", secrets)
         remedy = without_secrets(problem.remedy, secrets)
         if not subject.name:
             return Report(severity, headline(text), f"{text}\n{remedy}".strip())
@@ -164,6 +183,10 @@ class Survey:
         if key in self._problems:
             return True
         report = incident.report
+        if key.id.startswith(FAILED_CHECK):
+            return False
+        if not self.is_complete:
+            return True
         parts = key.id.split("/")
         if parts[0] == "node" and len(parts) > 2:
             return self._may_last_on_node(key.id)

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import (
@@ -24,7 +25,13 @@ from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
+from orchestra.control.insight.route_checks.observations import (
+    GRACE_NS,
+    Cause,
+    Observation,
+    unchecked,
+    worst_first,
+)
 from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ingress, rules_of_route
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
@@ -103,7 +110,8 @@ def is_entry_point(kind: Kind) -> bool:
 class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
-    def __init__(self, sources: InsightSources, now_ns: int) -> None:
+    def __init__(self, sources: InsightSources, now_ns: int, checks: Checks) -> None:
+        self._checks = checks
         self._informers = sources.hub.informers
         # None until the cluster first has an Ingress or the Gateway API CRDs.
         self._edge = sources.edge()
@@ -125,6 +133,12 @@ class EntryPointChecks:
 
     async def check(self, obj: ApiObject) -> EntryPoint:
         """Checks an object of a kind for which `is_entry_point` is true."""
+        name = ObjectName.of(obj)
+        with self._checks.guard(name.kind):
+            return await self._check(obj)
+        return EntryPoint(name, observations=[unchecked(self._checks.failures.pop(name.kind))])
+
+    async def _check(self, obj: ApiObject) -> EntryPoint:
         try:
             if isinstance(obj, kinds.INGRESS.message):
                 entry = self._check_ingress(obj)

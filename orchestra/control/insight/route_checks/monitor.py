@@ -8,19 +8,21 @@ the event loop between objects, and is followed by a pause of twenty times its C
 import asyncio
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
 from orchestra.base.clock import Clock
 from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.entry_points import EntryPoint, EntryPointChecks
-from orchestra.control.insight.route_checks.observations import Cause, Observation
+from orchestra.control.insight.route_checks.observations import Cause, Observation, unchecked
 from orchestra.control.insight.route_checks.services import ServiceChecks, wait_for_caches
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
 from orchestra.control.insight.sources import InsightSources
 from orchestra.objects import kinds
+from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.informer import Key
 
@@ -35,6 +37,9 @@ _SOCKETS_MAX_AGE_SECONDS: Final = 5.0
 _AGENT_WAIT_SECONDS: Final = 1.0
 # If the last sweep took this long, a user who opens the overview does not wait for another sweep.
 _LONG_SWEEP_SECONDS: Final = 2.0
+# A sweep that takes longer counts as hanging.
+_SWEEP_SECONDS_MAX: Final = 300.0
+_SWEEP: Final = "routes and Services"
 # How many problems are kept for each namespace.
 _PROBLEMS_MAX: Final = 1000
 
@@ -61,6 +66,9 @@ class RouteCheckMonitor:
     """Runs the sweeps, and holds the problems that the last one has found."""
 
     def __init__(self, sources: InsightSources, clock: Clock) -> None:
+        self.checks = Checks()
+        # The failures of these are reported as problems of the checked objects.
+        self._object_checks = Checks()
         self._sources = sources
         self._clock = clock
         self._sockets = SocketCache(sources.hub, clock)
@@ -82,10 +90,17 @@ class RouteCheckMonitor:
             if is_watched() or self._sweep_seconds >= _LONG_SWEEP_SECONDS:
                 await self._refresh(_SOCKETS_MAX_AGE_SECONDS)
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, wait_seconds: float) -> None:
         """Updates the problems when a user opens the overview, unless a sweep is known to take long."""
-        if self._sweep_seconds < _LONG_SWEEP_SECONDS:
-            await self._refresh(_INTERVAL_SECONDS)
+        if self._sweep_seconds >= _LONG_SWEEP_SECONDS:
+            return
+        try:
+            async with asyncio.timeout(wait_seconds):
+                await self._refresh(_INTERVAL_SECONDS)
+        except TimeoutError:
+            # `run` takes over, and clears the failure when a sweep ends.
+            self._sweep_seconds = wait_seconds
+            self.checks.failures[_SWEEP] = f"has not finished within {wait_seconds:g} s"
 
     async def _refresh(self, sockets_max_age_seconds: float) -> None:
         """Runs a sweep, unless the monitor is pausing. Callers that wait for the lock share one sweep."""
@@ -96,7 +111,8 @@ class RouteCheckMonitor:
                 return
             began = loop.time()
             cpu_time_before = time.thread_time()
-            await self._publish(await self._sweep(sockets_max_age_seconds))
+            async with self.checks.within(_SWEEP, _SWEEP_SECONDS_MAX):
+                await self._publish(await self._sweep(sockets_max_age_seconds))
             self._began = began
             self._sweep_seconds = loop.time() - began
             # The CPU time includes that of other tasks during the sweep, so a busy leader pauses longer.
@@ -110,34 +126,33 @@ class RouteCheckMonitor:
         await wait_for_caches(informers)
         now_ns = self._clock.wall_ns()
         services = ServiceChecks(self._sources, self._sockets, now_ns)
-        sampled_pods: set[PodId] = set()
-        async for service in informers.of(kinds.SERVICE).iterate():
-            sampled_pods.update(await services.pods_to_probe(service))
-        # Drop the cached sockets of all other pods, and ask the agents about the sampled ones.
-        await self._sockets.keep_only(sampled_pods)
-        await self._sockets.refresh(sampled_pods, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
+        with self.checks.guard("the pods' listening ports"):
+            sampled_pods: set[PodId] = set()
+            async for service in informers.of(kinds.SERVICE).iterate():
+                sampled_pods.update(await services.pods_to_probe(service))
+            # Drop the cached sockets of all other pods, and ask the agents about the sampled ones.
+            await self._sockets.keep_only(sampled_pods)
+            await self._sockets.refresh(sampled_pods, sockets_max_age_seconds, _AGENT_WAIT_SECONDS)
 
         found: defaultdict[str, list[RouteProblem]] = defaultdict(list)
+
+        async def add(name: ObjectName, check: Awaitable[RouteProblem | None]) -> None:
+            problem = None
+            with self._object_checks.guard(name.kind):
+                problem = await check
+            if failure := self._object_checks.failures.pop(name.kind, ""):
+                problem = RouteProblem(name, unchecked(failure))
+            if problem is not None:
+                found[name.namespace].append(problem)
+
         # The Services whose fault is already reported as the problem of an Ingress or a route.
         reported_services: set[Key] = set()
-        async for entry in EntryPointChecks(self._sources, now_ns).check_all():
-            if (worst := await _worst_problem(entry, services, reported_services)) is not None:
-                found[entry.name.namespace].append(worst)
+        async for entry in EntryPointChecks(self._sources, now_ns, self._object_checks).check_all():
+            await add(entry.name, _worst_problem(entry, services, reported_services))
         async for service in informers.of(kinds.SERVICE).iterate():
             name = ObjectName.of(service)
             if (name.namespace, name.name) not in reported_services:
-                # Only the Service's own faults count: a selector that matches no pod, a targetPort that the
-                # ready pods do not serve, and a published port that is taken. The overview already shows
-                # unready pods under their workload.
-                own_causes = (Cause.SELECTOR, Cause.TARGET_PORT, Cause.PUBLISHED_PORT)
-                faults = [
-                    it
-                    for it in await services.check_service(service)
-                    if it.is_problem and it.cause in own_causes
-                ]
-                if faults:
-                    applications = await services.cut_off_by((name.namespace, name.name), faults[0])
-                    found[name.namespace].append(RouteProblem(name, faults[0], applications))
+                await add(name, _own_problem(service, services))
         return found
 
     async def _publish(self, found: Mapping[str, list[RouteProblem]]) -> None:
@@ -160,6 +175,15 @@ class RouteCheckMonitor:
         if has_changed:
             self.problems = {**problems, "": bad + warnings}
             self.unreachable = frozenset(name for each in bad for name in each.applications)
+
+
+async def _own_problem(service: core.Service, services: ServiceChecks) -> RouteProblem | None:
+    """Returns a Service's own fault. The overview already shows unready pods under their workload."""
+    name = ObjectName.of(service)
+    for each in await services.check_service(service):
+        if each.is_problem and each.cause in (Cause.SELECTOR, Cause.TARGET_PORT, Cause.PUBLISHED_PORT):
+            return RouteProblem(name, each, await services.cut_off_by((name.namespace, name.name), each))
+    return None
 
 
 async def _worst_problem(

@@ -9,7 +9,9 @@ from enum import Enum, auto
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.refs import ObjectName
+from orchestra.objects.findings.failed_checks import SEE_LEADERS_LOG
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
 
@@ -79,6 +81,11 @@ class Observation:
         where = f" in the namespace {lacking.namespace}" if lacking.namespace else ""
         text = f"{what.get(self.state, 'To see more')}, you need the right to list {lacking.resource}{where}."
         return Observation(self.state, text, is_minor=self.is_minor)
+
+
+def unchecked(failure: str) -> Observation:
+    """Stands in for the observations about an object whose check has failed."""
+    return Observation(pb.BAD, f"Its check {failure}.", advice=sentence(SEE_LEADERS_LOG))
 
 
 def worst_first(observations: Iterable[Observation]) -> list[Observation]:

@@ -8,11 +8,14 @@ sentences, advice, and its Events. "The caller" is the API user who has asked fo
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
 from itertools import islice
 from typing import Any, Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
+from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight import health
 from orchestra.control.insight.formatting import command, sentence
@@ -25,6 +28,7 @@ from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
 from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.failed_checks import SEE_LEADERS_LOG
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
@@ -61,6 +65,9 @@ _CLAIMS_MAX: Final = 3
 _ENOUGH_STEPS: Final = 12
 # At most this many Events are shown for each object.
 _EVENTS_MAX: Final = 3
+# The time limits of a whole explanation, and of a part of it.
+WHOLE_SECONDS: Final = 25.0
+_PART_SECONDS: Final = 15.0
 # The states that need an explanation, the worst first.
 _UNHEALTHY: Final = (pb.BAD, pb.BUSY, pb.FAILED)
 
@@ -87,6 +94,22 @@ class CauseChain:
         self._advise = advise
         self._now_ns = objects.clock.wall_ns()
         self._steps: list[pb.Step] = []
+        self._checks = Checks(passes=(ApiError,))
+
+    @asynccontextmanager
+    async def _checking(
+        self, name: str, ref: pb.Ref, depth: int, seconds: float = _PART_SECONDS
+    ) -> AsyncIterator[None]:
+        """Runs a part of the explanation. If that raises an error or hangs, a step says so."""
+        async with self._checks.within(name, seconds):
+            yield
+        if failure := self._checks.failures.pop(name, ""):
+            if self._steps and self._steps[0].state == pb.WELL:
+                self._steps[0].state = pb.BUSY
+            depth = min(depth, self._steps[-1].depth + 1) if self._steps else 0
+            step = pb.Step(depth=depth, ref=ref, state=pb.BUSY, text=f"The check of {name} {failure}.")
+            step.advice.add(text=sentence(SEE_LEADERS_LOG))
+            self._steps.append(step)
 
     async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
@@ -210,7 +233,8 @@ class CauseChain:
             state = pb.LEAVING
         step = await self._add_step(pod, depth, state, _pod_text(pod, state, status))
         if state not in (pb.WELL, pb.IDLE):
-            await self._explain_pod_causes(pod, step, depth)
+            async with self._checking("its causes", step.ref, depth + 1):
+                await self._explain_pod_causes(pod, step, depth)
         if others:
             step.text += f" The same holds for {count_text(others, 'other pod')}."
 
@@ -353,7 +377,8 @@ class CauseChain:
         if is_ready(node) and disk_failure(node):
             text = "It takes no new pods, because its disk is failing."
         step = await self._add_step(node, depth, state, text)
-        _add_findings(step, node_findings([node]))
+        async with self._checking("its conditions", step.ref, depth + 1):
+            _add_findings(step, node_findings([node]))
         # A ready node with findings is shown as BUSY, so that it does not appear fully healthy.
         if state == pb.WELL and step.advice:
             step.state = pb.BUSY

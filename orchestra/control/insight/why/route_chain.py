@@ -31,7 +31,7 @@ from orchestra.control.insight.route_checks.sockets import SocketCache
 from orchestra.control.insight.route_monitoring import current_rates
 from orchestra.control.insight.route_rates import RouteRates
 from orchestra.control.insight.sources import InsightSources
-from orchestra.control.insight.why.chain import CauseChain, SchedulingAdvisor
+from orchestra.control.insight.why.chain import WHOLE_SECONDS, CauseChain, SchedulingAdvisor
 from orchestra.control.insight.why.root_causes import RootCauses
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, count_text
 from orchestra.objects import kinds
@@ -66,7 +66,7 @@ class RouteChain(CauseChain):
         super().__init__(objects, sources.hub.informers, permissions, advise)
         self._sockets = SocketCache(sources.hub, objects.clock)
         self._services = ServiceChecks(sources, self._sockets, self._now_ns)
-        self._entries = EntryPointChecks(sources, self._now_ns)
+        self._entries = EntryPointChecks(sources, self._now_ns, self._checks)
         # The Services whose pods have been explained already.
         self._explained_services: set[ObjectName] = set()
         self._hub = sources.hub
@@ -76,6 +76,18 @@ class RouteChain(CauseChain):
 
     async def explain(self, obj: ApiObject) -> pb.Explanation:
         """Returns the steps for an object. There are none if its kind has no explanation."""
+        ref = ObjectName.of(obj).ref
+        async with self._checking("its state", ref, depth=1, seconds=WHOLE_SECONDS):
+            await self._explain_object(obj)
+        return await self._completed()
+
+    async def _completed(self) -> pb.Explanation:
+        if self._steps:
+            async with self._checking("its root causes", self._steps[0].ref, depth=1):
+                return await self._root_causes.complete(self._steps)
+        return pb.Explanation(steps=self._steps)
+
+    async def _explain_object(self, obj: ApiObject) -> None:
         kind = kind_of(obj)
         if isinstance(obj, core.Service):
             await self._fetch_listening_ports([obj])
@@ -92,7 +104,6 @@ class RouteChain(CauseChain):
                 and self._steps[0].state == pb.WELL
             ):
                 await self._explain_routes_to(obj)
-        return await self._root_causes.complete(self._steps)
 
     async def explain_url(self, text: str) -> pb.Explanation:
         """Returns the steps for the rules that receive a URL's requests. Raises: BadRequest, NotFound."""
@@ -114,13 +125,14 @@ class RouteChain(CauseChain):
             (entry, [rule for rule, match in matches if match.rank >= best]) for entry, matches in candidates
         ]
         for entry, rules in [each for each in chosen if each[1]][:_SHOWN_MAX]:
-            await self._explain_entry(entry, rules, depth=0)
+            async with self._checking("its backends", entry.name.ref, depth=1):
+                await self._explain_entry(entry, rules, depth=0)
         if not self._steps:
             for entry, _ in candidates[:_SHOWN_MAX]:
                 paths = abbreviated_list(list(dict.fromkeys(rule.path[:100] or "/" for rule in entry.rules)))
                 text = f"None of its rules matches {url}, so the answer is 404. It has the paths {paths}."
                 self._steps.append(pb.Step(ref=entry.name.ref, state=pb.BAD, text=text))
-        return await self._root_causes.complete(self._steps)
+        return await self._completed()
 
     async def _may_list_entry(self, name: ObjectName) -> bool:
         # This is None if the API server has no such kind, as when its CRD is not installed.
