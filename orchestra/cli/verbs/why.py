@@ -39,7 +39,14 @@ from orchestra.cli.resources.arguments import select_with_custom_kinds
 from orchestra.cli.resources.files import expand_paths, load, set_namespaces
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.cli.why.diagnosis import Diagnosis, data_of_steps, diagnosis_lines, ref_of, with_logs
+from orchestra.cli.why.diagnosis import (
+    Diagnosis,
+    data_of_steps,
+    diagnosis_lines,
+    explain_seconds,
+    ref_of,
+    with_logs,
+)
 from orchestra.cli.why.hints import implicit_namespace, nearest_node_message
 from orchestra.cli.why.names import find_by_name, not_found_hint
 from orchestra.cli.why.printing import answer_data, answer_text, summary_sentence
@@ -261,7 +268,7 @@ def _subject_of(obj: ApiObject) -> tuple[str, str, str]:
 
 async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) -> Diagnosis:
     try:
-        explanation = await session.client.explain(ref_of(obj))
+        explanation = await session.client.explain(ref_of(obj), timeout=explain_seconds(session))
     except ApiError as error:
         # A pod or a workload still has its placement to show. Masters before 0.5.0 offer no diagnosis at all.
         if not _makes_pods(obj):
@@ -284,7 +291,7 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
     cluster = ClusterReader(session)
     if isinstance(named, str):
         try:
-            explanation = await session.client.explain_url(named)
+            explanation = await session.client.explain_url(named, timeout=explain_seconds(session))
         except NotSupported:
             raise OrchestraError(
                 "the masters are too old to explain a host: name its Ingress instead"

@@ -16,6 +16,7 @@ from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import insight_v1_pb2 as pb
 
+_EXPLAIN_SECONDS: Final = 30.0
 _LOG_LINES: Final = 8
 _LOG_BYTES: Final = 4000
 _LOG_SECONDS: Final = 5.0
@@ -53,6 +54,11 @@ def ref_of(obj: ApiObject) -> pb.Ref:
     """Returns the reference with which to ask the leader about an object."""
     kind = kind_of(obj)
     return pb.Ref(group=kind.group, kind=kind.kind, namespace=obj.metadata.namespace, name=obj.metadata.name)
+
+
+def explain_seconds(session: Session) -> float:
+    """Returns how long to wait for an explanation. By default it outlasts the leader's limit on a check."""
+    return session.options.request_timeout or _EXPLAIN_SECONDS
 
 
 async def with_logs(session: Session, explanation: pb.Explanation) -> Diagnosis:

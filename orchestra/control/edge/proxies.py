@@ -250,6 +250,11 @@ class Proxies:
             self.sign_in_support_changed()
         return before
 
+    def current_reports(self) -> dict[str, routes.ProxyReport]:
+        """Returns the reports of the selected nodes that are connected."""
+        nodes = (node for node in self.selected_nodes if self._feed.outbox(node) is not None)
+        return {node: self._reports[node] for node in nodes if node in self._reports}
+
     def why_sign_in_is_unserved(self) -> str:
         """Returns why a proxy responds with 503 to the rules that require sign-in, or "" if none does."""
         for node in self.selected_nodes:

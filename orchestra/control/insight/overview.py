@@ -407,6 +407,7 @@ class _Viewer:
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
             yield from (_problem_of_finding(each, is_bad=True) for each in publisher.actor_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
+            yield from map(_problem_of_finding, publisher.sign_in_findings)
             # They name the data of all namespaces.
             if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:
                 yield from publisher.backup_problems

@@ -35,7 +35,7 @@ from orchestra.objects import kinds
 from orchestra.objects.findings.cluster import DiskUsage, actor_findings, disk_findings, node_findings
 from orchestra.objects.findings.failed_checks import failed_check_findings
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.masters import master_findings
+from orchestra.objects.findings.masters import master_findings, sign_in_outage
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 # How often the nodes' resource usage is published.
 _USAGE_SECONDS: Final = 5.0
+# How often the sign-in provider is contacted.
+_SIGN_IN_SECONDS: Final = 30.0
 # The polling interval for state that no informer reports, such as a master that has stopped.
 _TICK_SECONDS: Final = 1.0
 # `_throttle` always pauses this long between two publications.
@@ -117,6 +119,7 @@ class OverviewPublisher:
         self.actor_findings: Sequence[Finding] = ()
         self.fault_findings: Sequence[Finding] = ()
         self.disk_findings: Sequence[Finding] = ()
+        self.sign_in_findings: Sequence[Finding] = ()
         # The destinations of notifications that keep failing. The notifier sets it.
         self.destination_findings: Sequence[Finding] = ()
         # The problems of the WireGuard mesh between the nodes.
@@ -309,6 +312,7 @@ class OverviewPublisher:
             self.actor_findings,
             self.fault_findings,
             self.mesh_findings,
+            self.sign_in_findings,
             self.backup_time,
             self.backup_problems,
             self.route_problems,
@@ -352,6 +356,7 @@ class OverviewPublisher:
             ("actors", "the masters' actors", self._poll_actors, _TICK_SECONDS),
             ("backups", "the backups", self._poll_backups, _TICK_SECONDS),
             ("mesh", "the mesh", self._poll_mesh, _USAGE_SECONDS),
+            ("sign-in", "the sign-in provider", self._poll_sign_in, _SIGN_IN_SECONDS),
         )
         rates = "the routes' traffic", self._poll_route_rates, _USAGE_SECONDS
         tasks.start("traffic", partial(self._repeat, *rates, asyncio.Event()))
@@ -395,6 +400,14 @@ class OverviewPublisher:
         from orchestra.control.agents.mesh.administration import problems
 
         self.mesh_findings = await problems(assigner, self._hub.usage_queries)
+
+    async def _poll_sign_in(self) -> None:
+        """Checks the sign-in provider, if routes depend on it."""
+        edge = self._sources.edge()
+        routes = [] if edge is None else edge.table.sign_in_sources()
+        check = self._masters.sign_in_problem
+        problem = await check() if routes and check is not None else ""
+        self.sign_in_findings = [sign_in_outage(problem, len(routes))] if problem else ()
 
     async def _poll_masters(self) -> None:
         # There are no members with an external etcd.

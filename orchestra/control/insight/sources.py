@@ -27,6 +27,8 @@ class MastersInfo:
     actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] | None = None
     # Returns a finding for each fault that an administrator has injected, while it lasts.
     faults: Callable[[], Awaitable[Sequence[Finding]]] | None = None
+    # Contacts the provider with which browsers sign in. Returns what is wrong with it, or "".
+    sign_in_problem: Callable[[], Awaitable[str]] | None = None
 
 
 @dataclass(frozen=True, slots=True)

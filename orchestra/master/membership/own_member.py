@@ -111,7 +111,8 @@ class OwnMember:
                     backoff.reset()
                     await election.changed()
                 await asyncio.sleep(backoff.next_ms() / 1000)
-                if election.leader is None:
+                # A sole master elects itself, however long a busy machine takes for that.
+                if election.leader is None and len(self._member.membership()) > 1:
                     checks += 1
                     # At the first check an election may still be under way.
                     if checks == 2:

@@ -1,5 +1,6 @@
 """The control plane's actors that need the API server, the store's backend or the machine."""
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -8,6 +9,7 @@ from orchestra.aio.actor import Actor, Factory, OnDemand, Runnable
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.clock import SystemClock
+from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.insight.service import InsightLeader
@@ -26,6 +28,9 @@ from orchestra.security.access.admission.certificate_signing import MasterAuthor
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.master.backups.reporting import BackupReporter
+
+# How long the overview waits for the sign-in provider.
+_PROVIDER_SECONDS = 5
 
 
 class MasterServices:
@@ -146,6 +151,7 @@ class MasterServices:
             members=lambda: () if members is None else members.list_members().members,
             actor_trees=server.cluster.actor_trees.of_masters,
             faults=server.faults.findings,
+            sign_in_problem=self._sign_in_problem,
             backups=None if self._settings.backups is None else self._backup_summary,
         )
         insight = InsightLeader(
@@ -160,6 +166,18 @@ class MasterServices:
     async def _sign_in_provider(self) -> str:
         provider = await self._backend.gate.sign_in.default_provider()
         return "" if provider is None else f"{provider.settings.issuer} {provider.settings.client_id}"
+
+    async def _sign_in_problem(self) -> str:
+        provider = await self._backend.gate.sign_in.default_provider()
+        if provider is None:
+            return ""
+        try:
+            await asyncio.wait_for(provider.check(), _PROVIDER_SECONDS)
+        except TimeoutError:
+            return f"{provider.settings.issuer} did not answer within {_PROVIDER_SECONDS} s"
+        except Unavailable as error:
+            return error.message
+        return ""
 
     def _endpoints(self) -> MasterEndpoints:
         parts = self._parts

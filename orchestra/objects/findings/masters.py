@@ -59,6 +59,18 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
         yield Finding(problem, "add a master, or remove one", is_fatal=False, is_quiet=True)
 
 
+def sign_in_outage(problem: str, route_count: int) -> Finding:
+    """Reports that the leader cannot use the provider on which some routes depend."""
+    routes = "1 route" if route_count == 1 else f"{route_count} routes"
+    return Finding(
+        f"the sign-in provider does not work, so nobody can sign in to {routes}: {problem}",
+        "check that the provider runs, and see `orchestra sign-in status`",
+        is_fatal=False,
+        id="sign-in/provider",
+        is_outage=True,
+    )
+
+
 def link_findings(views: Views) -> Iterator[Finding]:
     """Yields a finding for each master that cannot reach other masters, although those are running."""
     for id_, members in views.items():

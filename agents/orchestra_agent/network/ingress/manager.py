@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.actor import Actor
+from orchestra.aio.supervisor import Supervisor
 from orchestra.base.log import get_logger
 from orchestra.base.system.haproxy import HAProxyProgram, NoHAProxy, find_haproxy
 from orchestra.objects.pods.isolation import NAMESPACES
@@ -22,6 +23,7 @@ from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.ingress import manifest, relay, reports
 from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
+from orchestra_agent.network.ingress.auth_servers import AuthServerMonitor
 from orchestra_agent.network.ingress.confinement import detect_environment
 from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
 from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, scale_to_zero_backends
@@ -104,6 +106,7 @@ class IngressManager(Actor):
         # Why a route may not use one of its backends, by the route's KIND/NAMESPACE/NAME.
         self._withheld: dict[str, str] = {}
         self._progress = ProxyProgress()
+        self._auth_servers = AuthServerMonitor(network.catalog)
         self._node_facts = NodeRoutingFacts(node="", address="")
         # The desired configuration is cached with its inputs: the number of changes so far, the ports, and
         # `_node_facts`. -1 as the number invalidates it.
@@ -165,9 +168,12 @@ class IngressManager(Actor):
 
     async def run(self) -> None:
         """Reconciles after each change, and once a second while there are routes, until it is cancelled."""
-        with contextlib.closing(self._listening), contextlib.ExitStack() as ending:
+        async with contextlib.AsyncExitStack() as ending:
+            ending.callback(self._listening.close)
             ending.callback(self._abort_held_requests)
             ending.callback(self._records.close)
+            tasks = await ending.enter_async_context(Supervisor("proxy"))
+            tasks.start("auth-servers", self._auth_servers.run)
             while True:
                 async with self._lock:
                     self._wake.clear()
@@ -232,9 +238,9 @@ class IngressManager(Actor):
             return False
         self._failing_since = None
         if self._is_current:
-            self._send_report(
-                reports.report_of(self._listening.assignment, self._withheld | self._proxy.refused)
-            )
+            report = reports.report_of(self._listening.assignment, self._withheld | self._proxy.refused)
+            report.auth_failures.extend(self._auth_servers.failures)
+            self._send_report(report)
         return True
 
     async def _apply(self, pod: ProxyPod, desired: DesiredConfig) -> None:
@@ -299,6 +305,7 @@ class IngressManager(Actor):
         # Empty the cache of endpoints.
         self._endpoints.refresh((), self._node_facts)
         self._desired = DesiredConfig()
+        self._auth_servers.follow(self._desired)
         self._program = None
         self._failing_since = None
         self._send_report(routes.ProxyReport())
@@ -380,6 +387,7 @@ class IngressManager(Actor):
             )
             self._withheld |= forbidden_subrequests
             self._add_scale_to_zero()
+            self._auth_servers.follow(self._desired)
         if pod is self._relay:
             return DesiredConfig(self._desired.listeners)
         return self._desired if pod is self._pods[-1] else relay.config_behind_relay(self._desired)

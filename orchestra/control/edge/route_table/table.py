@@ -96,6 +96,9 @@ class RouteTable:
         """Returns the sources of a kind. A restarted controller uses it to remove deleted sources."""
         return [source for source in self._sources if source.startswith(f"{kind}/")]
 
+    def routes_of(self, source: str) -> SourceRoutes | None:
+        return self._sources.get(source)
+
     def requires_sign_in(self, source: str) -> bool:
         """Whether a source exists, and its rules require the cluster's own sign-in."""
         return source in self._sources and self._sources[source].requires_sign_in

@@ -25,6 +25,7 @@ from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import ObjectName
+from orchestra.control.insight.route_checks import authentication
 from orchestra.control.insight.route_checks.observations import (
     GRACE_NS,
     Cause,
@@ -116,6 +117,8 @@ class EntryPointChecks:
         # None until the cluster first has an Ingress or the Gateway API CRDs.
         self._edge = sources.edge()
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
+        reports = {} if self._edge is None else self._edge.proxies.current_reports()
+        self._auth_failures = authentication.failures_by_route(reports)
         self._now_ns = now_ns
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
         self._gateways: dict[ResourceRef, _CheckedGateway | None] = {}
@@ -151,7 +154,8 @@ class EntryPointChecks:
                 raise
             text = "It does not have the form that the Gateway API defines."
             return EntryPoint(ObjectName.of(obj), observations=[Observation(pb.BAD, text)])
-        entry.observations = worst_first(entry.observations)
+        failures = self._auth_failures.get(_source_of(entry.name), ())
+        entry.observations = worst_first((*entry.observations, *authentication.auth_server_faults(failures)))
         return entry
 
     def _is_younger(self, obj: ApiObject, age_ns: int) -> bool:
@@ -161,7 +165,9 @@ class EntryPointChecks:
         name = ObjectName.of(ingress)
         addresses = addresses_of(ingress)
         class_name = class_of(ingress)
-        entry = EntryPoint(name, rules=rules_of_ingress(ingress), is_ours=class_name in self._served_classes)
+        served = None if self._edge is None else self._edge.table.routes_of(_source_of(name))
+        rules = rules_of_ingress(ingress, authentication.served_auth_backend(served))
+        entry = EntryPoint(name, rules=rules, is_ours=class_name in self._served_classes)
         if not entry.is_ours:
             entry.summary = f'Its class "{class_name}" belongs to another controller, which is not checked.'
             if addresses:
@@ -428,11 +434,15 @@ class EntryPointChecks:
                 yield unresolved
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
-        source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
+        source = _source_of(entry.name)
         # If the route has lost a conflict, the condition Accepted is still true, but its message describes
         # the conflict.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
+
+
+def _source_of(name: ObjectName) -> str:
+    return f"{name.kind}/{name.namespace}/{name.name}"
 
 
 def _restrictions(ingress: networking.Ingress) -> Iterator[Observation]:

@@ -4,7 +4,7 @@ The rules are read from the API objects, and not from the route table. That tabl
 objects, which the diagnosis has to find too.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from itertools import islice
 from typing import Final, NamedTuple
@@ -27,6 +27,7 @@ from orchestra.control.edge.route_table import Precedence
 from orchestra.objects.ingress.parsing import parse_ingress_settings
 from orchestra.objects.network.path_patterns import literal_prefix
 from orchestra.pb import networking
+from orchestra.pb import routes_v1_pb2 as routes
 
 _URL_CHARS_MAX: Final = 4096
 _SHOWN_PATH_CHARS_MAX: Final = 100
@@ -102,13 +103,18 @@ class RouteRule(NamedTuple):
         return self.hosts[0] if path in ("", "/") else self.hosts[0] + path
 
 
-def rules_of_ingress(ingress: networking.Ingress) -> list[RouteRule]:
-    """Returns at most PATHS_MAX rules of an Ingress. The ingress controller refuses one with more paths."""
+def rules_of_ingress(
+    ingress: networking.Ingress, served_auth: routes.Backend | None = None
+) -> list[RouteRule]:
+    """Returns at most PATHS_MAX rules of an Ingress. The ingress controller refuses one with more paths.
+
+    `served_auth` is its authentication backend in the route table, which the annotations alone may not show.
+    """
     # The annotations can make the Ingress redirect all requests, or turn its paths into regular expressions.
     settings = parse_ingress_settings(ingress)
     # Requests also fail while the authentication service is down. If that is in another namespace, a user
     # without permissions there learns only that it has a fault, which the failing requests show anyway.
-    auth = settings.rule.access.external.destination.backend
+    auth = served_auth or settings.rule.access.external.destination.backend
     # The URL of a headless Service has the targetPort.
     auth_backend = RuleBackend(
         auth.namespace, auth.service, auth.port, may_name_target_port=True, authenticates=True
@@ -173,12 +179,16 @@ def rules_of_route(kind: str, namespace: str, spec: Json) -> list[RouteRule]:
     is_stream = kind in STREAM_ROUTE_KINDS
     rules = []
     for rule in spec.get("rules", ()):
-        backends = tuple(
-            RuleBackend(
-                str(each.get("namespace") or namespace), str(each["name"]), int(each.get("port", 0)), protocol
-            )
-            for each in rule.get("backendRefs", ())
-            if not each.get("group") and each.get("kind", "Service") == "Service" and each.get("weight", 1)
+        references = [each for each in rule.get("backendRefs", ()) if each.get("weight", 1)]
+        auth_references = [
+            each["externalAuth"]["backendRef"]
+            for owner in (rule, *references)
+            for each in owner.get("filters", ())
+            if each.get("type") == "ExternalAuth"
+        ]
+        backends = (
+            *_services(references, namespace, protocol),
+            *(each._replace(authenticates=True) for each in _services(auth_references, namespace, "TCP")),
         )
         for match in rule.get("matches") or [{}]:
             path = match.get("path", {})
@@ -197,6 +207,13 @@ def rules_of_route(kind: str, namespace: str, spec: Json) -> list[RouteRule]:
             if len(rules) == PATHS_MAX:
                 return rules
     return rules
+
+
+def _services(references: Iterable[Json], namespace: str, protocol: str) -> Iterator[RuleBackend]:
+    for each in references:
+        if not each.get("group") and each.get("kind", "Service") == "Service":
+            port = int(each.get("port", 0))
+            yield RuleBackend(str(each.get("namespace") or namespace), str(each["name"]), port, protocol)
 
 
 class QueriedUrl(NamedTuple):

@@ -206,8 +206,8 @@ class RouteChain(CauseChain):
     async def _add_server_errors(self, step: pb.Step, route: ObjectName) -> None:
         """Mentions it if many recent requests of a route have failed, although the checks find no fault.
 
-        The cause may be a backend's certificate or an outside authentication service, which no check covers.
-        The step's state stays, since the cause may have been fixed since those requests.
+        The cause may be a backend's certificate or an error of the authentication service. No check covers
+        those. The step's state stays, since the cause may have been fixed since those requests.
         """
         if self._rates is None:
             self._rates, _ = await current_rates(self._hub)

@@ -116,12 +116,12 @@ def _service_port(destination: routes.Destination) -> ServicePort:
         if len(host) > 253 or not _DNS_NAME.fullmatch(host):
             raise UnservableRule(f"{quote_for_message(host)} is no host name") from None
     else:
-        if _is_node_local(address):
+        if is_node_local(address):
             raise UnservableRule(f"the proxy sends no requests to the address {address}")
     return OUTSIDE, host, backend.port
 
 
-def _is_node_local(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def is_node_local(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     """Whether an address may lead to something that only the node itself can reach."""
     # These ranges have the unspecified addresses, and the IPv6 forms of IPv4 addresses.
     reserved = ipaddress.ip_network("0.0.0.0/8" if address.version == 4 else "::/8")

@@ -1,0 +1,45 @@
+"""Finds the server that authenticates a route's requests. While it is down, all of them fail."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from orchestra.control.edge.route_table import SourceRoutes
+from orchestra.control.insight.route_checks.observations import Observation
+from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.pb import routes_v1_pb2 as routes
+
+# The failures that the proxies report for one route, each with its node.
+NodeFailures = Sequence[tuple[str, routes.AuthServerFailure]]
+
+
+def served_auth_backend(served: SourceRoutes | None) -> routes.Backend | None:
+    """Returns an Ingress's authentication backend, which may come from a Middleware or a global setting."""
+    for part in () if served is None else served.hosts.values():
+        for ranked in () if part.protection is None else part.rules:
+            for rule in routes.Host.FromString(ranked.encoded).rules:
+                if rule.access.HasField("external"):
+                    return rule.access.external.destination.backend
+    return None
+
+
+def failures_by_route(reports: Mapping[str, routes.ProxyReport]) -> Mapping[str, NodeFailures]:
+    """Groups the failures in the nodes' reports by KIND/NAMESPACE/NAME."""
+    found: defaultdict[str, list[tuple[str, routes.AuthServerFailure]]] = defaultdict(list)
+    for node, report in sorted(reports.items()):
+        for each in report.auth_failures:
+            found[each.source].append((node, each))
+    return found
+
+
+def auth_server_faults(failures: NodeFailures) -> Iterator[Observation]:
+    """Yields a fault for each server outside the cluster to which some proxy cannot connect."""
+    nodes: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
+    for node, each in failures:
+        nodes[each.address, each.why].append(node)
+    for (address, why), names in nodes.items():
+        yield Observation(
+            pb.BAD,
+            f"Its authentication server {address} {why}, so requests through {abbreviated_list(names)} fail.",
+            advice="Start that server, or correct its URL. Check the DNS and the firewalls of those nodes.",
+        )
