@@ -1,10 +1,12 @@
 """Nodes behind real NAT routers find their paths, and recover them."""
 
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from scripts.harness.diagnosis import COMMANDS, Answer
 from scripts.site_network.layout import CloudVm, Lan, PublicMachine
 from tests.integration.mesh.clusters import (
     connected,
@@ -111,6 +113,13 @@ def test_blocked_udp_is_diagnosed_and_the_path_appears_once_it_is_open(tmp_path:
         )
         assert "open UDP port 7072 in the firewall of vm" in paths(cluster)["vm", "pi"]["problem"]
         assert any(each["isFailure"] for each in status(cluster)["findings"])
+        for command in COMMANDS:
+            with pytest.raises(subprocess.CalledProcessError) as failure:
+                cluster.cli(command, "-o", "json")
+            answer = Answer(command, failure.value.output, "")
+            assert answer.defects() == []
+            assert any("cannot reach each other" in each for each in answer.problems())
+            assert "7072" in answer.stdout
 
         cluster.network.unblock_udp("vm")
         wait_for_pods_to_connect(cluster, pods)

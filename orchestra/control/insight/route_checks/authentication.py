@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from orchestra.control.edge.route_table import SourceRoutes
 from orchestra.control.insight.route_checks.observations import Observation
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
+from orchestra.objects.network.route_revisions import unguard_rules
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import routes_v1_pb2 as routes
 
@@ -17,7 +18,7 @@ def served_auth_backend(served: SourceRoutes | None) -> routes.Backend | None:
     """Returns an Ingress's authentication backend, which may come from a Middleware or a global setting."""
     for part in () if served is None else served.hosts.values():
         for ranked in () if part.protection is None else part.rules:
-            for rule in routes.Host.FromString(ranked.encoded).rules:
+            for rule in unguard_rules(routes.Host.FromString(ranked.encoded)).rules:
                 if rule.access.HasField("external"):
                     return rule.access.external.destination.backend
     return None

@@ -1,0 +1,92 @@
+"""The checks accept every reason that the code can write, and those of newer or older versions."""
+
+import re
+from functools import cache
+from pathlib import Path
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from orchestra.control.insight import health
+from orchestra.control.insight.notifications import causes
+from orchestra.control.insight.refs import ObjectName
+from orchestra.control.insight.why.containers import container_steps
+from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.findings.masters import link_findings, master_findings
+from orchestra.objects.findings.mesh import doctor_findings
+from orchestra.objects.findings.mesh_status import mesh_data
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
+from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.pb import sites_v1_pb2 as sites
+
+ROOT = Path(__file__).resolve().parents[4]
+WRITERS = ("agents/orchestra_agent", "orchestra/control", "orchestra/objects/nodes", "orchestra/objects/pods")
+NODES = ("a", "b", "c")
+
+
+@cache
+def reasons():
+    """Every word in CamelCase that agents and controllers have as a string, so a new reason is among them."""
+    words = {"", "ReasonOfAnotherVersion", *PathFaultType.__members__}
+    for path in (path for folder in WRITERS for path in (ROOT / folder).rglob("*.py")):
+        words.update(re.findall(r'"((?:[A-Z]+[a-z]+)+)"', path.read_text()))
+    return sorted(words)
+
+
+def node(name, *conditions):
+    return core.Node(metadata={"name": name}, status={"conditions": conditions})
+
+
+def test_each_reason_in_each_place():
+    ready = {"type": "Ready", "status": "True"}
+    for reason in reasons():
+        for status in ("True", "False"):
+            conditions = [
+                {"type": each, "status": status, "reason": reason} for each in (reason, "PodNetwork")
+            ]
+            for each in (
+                node("a", ready, *conditions),
+                node("a", {**ready, "status": "Unknown", "reason": reason}),
+            ):
+                assert health.of_node(each).status
+                assert all(map(str, node_findings([each])))
+                causes.of_node(each)
+        for state in ("waiting", "terminated"):
+            container = {"name": "main", "state": {state: {"reason": reason}}}
+            container["lastState"] = {"terminated": {"reason": reason, "exitCode": 1}}
+            conditions = [{"type": each, "status": "False", "reason": reason} for each in ("Ready", reason)]
+            pod = core.Pod(
+                metadata={"namespace": "default", "name": "web"},
+                spec={"nodeName": "a", "containers": [{"name": "main"}]},
+                status={"phase": "Running", "containerStatuses": [container], "conditions": conditions},
+            )
+            assert health.of_pod(pod, now_ns=2**62).state != pb.WELL
+            assert all(
+                step.text for step in container_steps(pod, ObjectName.of(pod), [pb.Mark(reason=reason)])
+            )
+            causes.of_pod(pod, ObjectName.of(pod))
+        member = api.ClusterMember(id="1", name="m1", started=True, leader=True, reason=reason, problem="ill")
+        (finding,) = *master_findings([member], {"1": [member]}), *link_findings({"1": [member]})
+        assert "ill" in finding.problem
+        assert doctor_findings(sites.MeshStatus(findings=[{"reason": reason}]))
+
+
+def test_enum_values_of_a_newer_agent():
+    member = {"presence": 99, "state": {"implementation": 99, "paths": [{"kind": 99}]}}
+    assert mesh_data(sites.MeshStatus(members=[member]))["members"]
+
+
+_FAULTS = st.builds(PathFault, st.sampled_from(PathFaultType), st.sampled_from(NODES), st.integers(0, 100))
+
+
+@settings(max_examples=300)
+@given(st.fixed_dictionaries({name: st.lists(_FAULTS, max_size=3) for name in NODES}))
+def test_any_faults_between_ready_nodes_are_reported(faults):
+    nodes = []
+    for name, own in faults.items():
+        reason, message = describe_faults(own) if own else ("Routes", "")
+        network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
+        nodes.append(node(name, {"type": "Ready", "status": "True"}, network))
+    assert bool(list(node_findings(nodes))) == any(faults.values())
