@@ -51,8 +51,8 @@ def _masters() -> Iterator[Master]:
 
 def _ask(master: Master, command: str) -> Answer | None:
     """Runs a command on a master's machine. Returns None if that machine has disappeared."""
-    words = ["nsenter", f"--target={master.pid}", "--net", sys.executable, "-P", "-m", "orchestra", command]
-    words += [f"--server={master.server}", "--output=json"]
+    words = ["nsenter", f"--target={master.pid}", "--net", "--pid", "--mount", sys.executable, "-P"]
+    words += ["-m", "orchestra", command, f"--server={master.server}", "--output=json"]
     try:
         result = subprocess.run(
             words,
@@ -64,7 +64,10 @@ def _ask(master: Master, command: str) -> Answer | None:
         )
     except subprocess.TimeoutExpired:
         return Answer(command, "", f"it hangs for {_COMMAND_SECONDS} s")
-    return None if result.stderr.startswith("nsenter:") else Answer(command, result.stdout, result.stderr)
+    # The end of a PID namespace kills the command, or keeps it from starting.
+    if result.returncode < 0 or result.stderr.startswith("nsenter:"):
+        return None
+    return Answer(command, result.stdout, result.stderr)
 
 
 def main(command: Sequence[str]) -> int:

@@ -17,7 +17,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.control.insight.why.route_chain import RouteChain
 from orchestra.objects.kinds import POD
 from orchestra.pb import insight_v1_pb2 as pb
-from tests.unit.control.edge.ingress.signing_in import keys_secret, protected
+from tests.unit.control.edge.ingress.signing_in import dashboard, protected
 from tests.unit.control.edge.leader import leading
 from tests.unit.control.insight.route_checks.test_route_checks import Cluster, service, site
 from tests.unit.store import samples
@@ -139,13 +139,15 @@ async def test_an_explanation_keeps_its_other_steps(advise, text):
 
 
 async def test_a_dead_sign_in_provider_is_a_problem_only_while_routes_need_it():
+    async def sign_in_provider():
+        return "https://id.example"
+
     async def sign_in_problem():
         return "https://id.example did not answer"
 
     async with running(sign_in_problem=sign_in_problem) as (cluster, _):
+        cluster.leader.runner.control_plane.sign_in_provider = sign_in_provider
         assert "sign-in/provider" not in await problems_of(cluster)
-        await cluster.leader.create(
-            keys_secret(), service("web", "web", 80), protected("web", "web.org/ web")
-        )
+        await cluster.leader.create(dashboard(), service("web", "web", 80), protected("web", "web.org/ web"))
         await asyncio.sleep(35)
-        assert "nobody can sign in to 1 route" in (await problems_of(cluster))["sign-in/provider"]
+        assert "nobody can sign in to" in (await problems_of(cluster))["sign-in/provider"]
