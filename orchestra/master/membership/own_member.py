@@ -111,8 +111,8 @@ class OwnMember:
                     backoff.reset()
                     await election.changed()
                 await asyncio.sleep(backoff.next_ms() / 1000)
-                # A sole master elects itself, however long a busy machine takes for that.
-                if election.leader is None and len(self._member.membership()) > 1:
+                # Raft's leader announces itself only when it has imported its control plane.
+                if election.leader is None and not self._member.leader:
                     checks += 1
                     # At the first check an election may still be under way.
                     if checks == 2:
