@@ -140,3 +140,13 @@ def test_roles_are_those_that_run_outside_of_containers(machine) -> None:
     stays = '"$python" -c "import os, signal; os.fork() or signal.pause()" orchestra'
     out = machine(f"{stays} agent; unshare --net {stays} master; hold DGRAM 4789; doctor")
     assert out.startswith("This machine, as agent: no fault found")
+
+
+def test_a_failing_check_is_named_and_hides_nothing_else(machine):
+    output = machine(
+        "mkdir /etc/orchestra; printf %s '{data-dir: \"/a\\0\"}' >/etc/orchestra/agent.yaml; doctor"
+    )
+    assert "the check of this machine has failed with ValueError" in output
+    assert "Traceback" in output
+    assert "the agent is set up here but does not run" in output
+    assert "exit 1" in output

@@ -1,11 +1,17 @@
 """`status`, `doctor` and the overview answer under each kind of fault, and name what is down."""
 
+import asyncio
+import subprocess
+import sys
+
 import pytest
 
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import Cluster, CommandError
 from scripts.harness.diagnosis import COMMANDS, Answer
+from tests.integration.clusters import cluster_of
+from tests.integration.etcd_server import EtcdServer
 from tests.needs import needs_pod_network
 from tests.waiting import until_blocking
 
@@ -80,3 +86,27 @@ def test_without_a_majority(cluster):
         cluster.kill(master)
     assert diagnose(cluster, "status", "--request-timeout=2s")
     until_blocking(lambda: diagnose(cluster, "doctor"), lambda found: "no master leads" in " ".join(found))
+
+
+@pytest.mark.exhaustive
+async def test_without_the_external_etcd(tmp_path):
+    etcd = EtcdServer(tmp_path / "etcd")
+    etcd.start()
+    try:
+        async with cluster_of(1, store=f"etcd://{etcd.address}") as (cluster, _):
+            etcd.kill()
+            for command in COMMANDS:
+                words = [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "orchestra",
+                    command,
+                    f"--server={cluster.server}",
+                    "-ojson",
+                ]
+                done = await asyncio.to_thread(subprocess.run, words, capture_output=True, text=True)
+                answer = Answer(command, done.stdout, done.stderr)
+                assert (done.returncode, answer.defects()) == (1, []), answer
+    finally:
+        etcd.kill()
