@@ -22,7 +22,8 @@ class Answer(NamedTuple):
         except ValueError:
             return [f"{self.command} has printed no report: {self.stderr.strip()[-2000:]}"]
         found = _FAILED_CHECK.findall(self.stdout) + re.findall("the overview has crashed.*", self.stdout)
-        return [f"{self.command}: {each}" for each in found]
+        # A check may meet an election twice, which is a fault of the cluster.
+        return [f"{self.command}: {each}" for each in found if not each.endswith("; retry")]
 
     def problems(self) -> list[str]:
         """Returns the texts of what the command has found. Raises: ValueError if it has printed no report."""

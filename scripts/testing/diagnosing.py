@@ -28,7 +28,7 @@ from orchestra.hosts.local.process import descendants
 from orchestra_agent.runtime.spawner.linux.syscalls import become_subreaper
 from scripts.harness.diagnosis import COMMANDS, Answer
 
-_PAUSE_SECONDS: Final = 0.5
+_PAUSE_SECONDS: Final = 1.0
 # Each request has a much shorter deadline, so a command that takes this long hangs.
 _COMMAND_SECONDS: Final = 180
 _LISTEN: Final = re.compile(r"\0--listen[=\0]([^\0]*):([0-9]+)\0")

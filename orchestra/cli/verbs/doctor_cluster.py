@@ -136,9 +136,9 @@ class ClusterChecks:
         seconds = max(_CHECK_SECONDS, 2 * (self._session.options.request_timeout or 0))
         async with self._checks.within(subject, seconds):
             try:
-                await check()
+                await self._with_retry(check)
             except (Unauthorized, Unavailable, DeadlineExceeded) as error:
-                if isinstance(error, Unauthorized) or not await self._answers():
+                if self._is_unavailable or isinstance(error, Unauthorized):
                     self._is_unavailable = True
                     self._record_failure(error)
                 else:
@@ -147,6 +147,16 @@ class ClusterChecks:
                 self.skipped.append(f"{subject} (your role does not allow it)")
             except NotSupported:
                 self.skipped.append(f"{subject} (this master does not report that)")
+
+    async def _with_retry(self, check: Callable[[], Awaitable[None]]) -> None:
+        """Repeats a check once if it has met an election, or another short outage."""
+        try:
+            await check()
+        except (Unavailable, DeadlineExceeded):
+            self._is_unavailable = not await self._answers()
+            if self._is_unavailable:
+                raise
+            await check()
 
     async def _answers(self) -> bool:
         """Whether the cluster still answers a read, with the object or with a refusal."""

@@ -48,6 +48,7 @@ _NOT_RUNNING: Final = 3
 _OVERVIEW_SECONDS: Final = 20.0
 # How long to wait for what only adds to the answer.
 _DETAIL_SECONDS: Final = 10.0
+_RETRY_SECONDS: Final = 0.5
 # The longest lists that the leader returns.
 _ITEMS_MAX: Final = 200
 
@@ -64,7 +65,7 @@ async def _status(session: Session) -> int:
     version = ""
     try:
         version = (await session.client.version()).version
-        overview = await _fetch_overview(session)
+        overview = await _await_overview(session)
     except Unauthorized as error:
         _print_refused(session, address, error)
         return _UNHEALTHY
@@ -107,14 +108,32 @@ async def _why_no_overview(session: Session, error: ApiError) -> tuple[str, str]
         return "is too old for this command", "cluster-info"
     if isinstance(error, InternalError):
         return "the check of its health has failed", "doctor"
+    if leader := await _leader_name(session):
+        return f"its leader {leader} reports no overview", "doctor"
+    return "no leader responds", "cluster-info"
+
+
+async def _leader_name(session: Session) -> str:
+    """Returns the name of Raft's leader, or "" if the master knows none or does not tell."""
     try:
         async with asyncio.timeout(_DETAIL_SECONDS):
-            leaders = [each.name for each in (await session.client.members()).members if each.leader]
+            members = (await session.client.members()).members
     except (ApiError, TimeoutError):
-        leaders = []
-    if leaders:
-        return f"its leader {leaders[0]} reports no overview", "doctor"
-    return "no leader responds", "cluster-info"
+        return ""
+    return next((each.name for each in members if each.leader), "")
+
+
+async def _await_overview(session: Session) -> pb.OverviewUpdate:
+    """Waits while a leader is elected but is still starting its control plane. Raises: ApiError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + (session.options.request_timeout or _OVERVIEW_SECONDS)
+    while True:
+        try:
+            return await _fetch_overview(session)
+        except Unavailable:
+            if loop.time() >= deadline or not await _leader_name(session):
+                raise
+        await asyncio.sleep(_RETRY_SECONDS)
 
 
 async def _print_as_data(session: Session) -> int:
@@ -125,7 +144,7 @@ async def _print_as_data(session: Session) -> int:
     overview = pb.OverviewUpdate()
     try:
         version = (await session.client.version()).version
-        overview = await _fetch_overview(session)
+        overview = await _await_overview(session)
     except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported, InternalError) as error:
         verdict = printing.Verdict(False, error.message)
         code = _UNHEALTHY if version or isinstance(error, Unauthorized) else _NOT_RUNNING
