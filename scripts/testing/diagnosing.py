@@ -51,7 +51,8 @@ def _masters() -> Iterator[Master]:
         except OSError:
             # The process has ended.
             continue
-        if (listen := _LISTEN.search(line)) and listen[2] != "0":
+        listen = _LISTEN.search(line)
+        if listen and listen[2] != "0":
             host = "127.0.0.1" if listen[1] in ("", "0.0.0.0", "[::]") else listen[1]
             environment = {name: value for name, _, value in (it.partition("=") for it in variables) if name}
             yield Master(pid, f"{host}:{listen[2]}", environment)

@@ -16,11 +16,13 @@ NodeFailures = Sequence[tuple[str, routes.AuthServerFailure]]
 
 def served_auth_backend(served: SourceRoutes | None) -> routes.Backend | None:
     """Returns an Ingress's authentication backend, which may come from a Middleware or a global setting."""
-    for part in () if served is None else served.hosts.values():
-        for ranked in () if part.protection is None else part.rules:
-            for rule in unguard_rules(routes.Host.FromString(ranked.encoded)).rules:
-                if rule.access.HasField("external"):
-                    return rule.access.external.destination.backend
+    if served is None:
+        return None
+    protected = (part for part in served.hosts.values() if part.protection is not None)
+    for ranked in (each for part in protected for each in part.rules):
+        for rule in unguard_rules(routes.Host.FromString(ranked.encoded)).rules:
+            if rule.access.HasField("external"):
+                return rule.access.external.destination.backend
     return None
 
 
