@@ -4,6 +4,7 @@ The cluster may be a local one of `orchestra up`, one that is installed on this 
 it does not answer, the command says why that is likely, and how to start it or get one.
 """
 
+import asyncio
 import os
 import shlex
 from functools import partial
@@ -13,7 +14,7 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
-    Forbidden,
+    InternalError,
     NotSupported,
     Unauthorized,
     Unavailable,
@@ -45,6 +46,9 @@ _UNHEALTHY: Final = 1
 _NOT_RUNNING: Final = 3
 # How long to wait for the overview. The masters hold a request while they have no leader.
 _OVERVIEW_SECONDS: Final = 20.0
+# How long to wait for what only adds to the answer.
+_DETAIL_SECONDS: Final = 10.0
+_RETRY_SECONDS: Final = 0.5
 # The longest lists that the leader returns.
 _ITEMS_MAX: Final = 200
 
@@ -61,17 +65,17 @@ async def _status(session: Session) -> int:
     version = ""
     try:
         version = (await session.client.version()).version
-        overview = await _fetch_overview(session)
+        overview = await _await_overview(session)
     except Unauthorized as error:
         _print_refused(session, address, error)
         return _UNHEALTHY
-    except (Unavailable, DeadlineExceeded, NotSupported) as error:
+    except (Unavailable, DeadlineExceeded, NotSupported, InternalError) as error:
         if not version:
             _print_unreachable(session, local, record, address, error)
             return _NOT_RUNNING
-        verdict = "is too old for this command" if isinstance(error, NotSupported) else "no leader responds"
+        verdict, command = await _why_no_overview(session, error)
         heading = _table(f"Cluster:\tanswers, but {verdict}", address)
-        _print(session, heading, format_error(error), [f"For details: {_command(session, 'cluster-info')}"])
+        _print(session, heading, format_error(error), [f"For details: {_command(session, command)}"])
         return _UNHEALTHY
     result = printing.verdict_of(overview)
     backups = await _fetch_backups(session) or Report()
@@ -98,6 +102,40 @@ async def _status(session: Session) -> int:
     return _HEALTHY if result.is_healthy else _UNHEALTHY
 
 
+async def _why_no_overview(session: Session, error: ApiError) -> tuple[str, str]:
+    """Returns what is wrong with a cluster that answers without an overview, and the command for details."""
+    if isinstance(error, NotSupported):
+        return "is too old for this command", "cluster-info"
+    if isinstance(error, InternalError):
+        return "the check of its health has failed", "doctor"
+    if leader := await _leader_name(session):
+        return f"its leader {leader} reports no overview", "doctor"
+    return "no leader responds", "cluster-info"
+
+
+async def _leader_name(session: Session) -> str:
+    """Returns the name of Raft's leader, or "" if the master knows none or does not tell."""
+    try:
+        async with asyncio.timeout(_DETAIL_SECONDS):
+            members = (await session.client.members()).members
+    except (ApiError, TimeoutError):
+        return ""
+    return next((each.name for each in members if each.leader), "")
+
+
+async def _await_overview(session: Session) -> pb.OverviewUpdate:
+    """Waits while a leader is elected but is still starting its control plane. Raises: ApiError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + (session.options.request_timeout or _OVERVIEW_SECONDS)
+    while True:
+        try:
+            return await _fetch_overview(session)
+        except Unavailable:
+            if loop.time() >= deadline or not await _leader_name(session):
+                raise
+        await asyncio.sleep(_RETRY_SECONDS)
+
+
 async def _print_as_data(session: Session) -> int:
     """Prints a document with the same keys whether or not the cluster answers."""
     from orchestra.cli.printing.structured import FORMATTERS
@@ -106,8 +144,8 @@ async def _print_as_data(session: Session) -> int:
     overview = pb.OverviewUpdate()
     try:
         version = (await session.client.version()).version
-        overview = await _fetch_overview(session)
-    except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported) as error:
+        overview = await _await_overview(session)
+    except (Unauthorized, Unavailable, DeadlineExceeded, NotSupported, InternalError) as error:
         verdict = printing.Verdict(False, error.message)
         code = _UNHEALTHY if version or isinstance(error, Unauthorized) else _NOT_RUNNING
     else:
@@ -130,8 +168,9 @@ async def _print_as_data(session: Session) -> int:
 async def _fetch_backups(session: Session) -> Report | None:
     """Returns None if the masters do not tell. The backups' problems are in the overview anyway."""
     try:
-        return await session.client.backups.report()
-    except (Forbidden, NotSupported, Unavailable, DeadlineExceeded):
+        async with asyncio.timeout(_DETAIL_SECONDS):
+            return await session.client.backups.report()
+    except (ApiError, TimeoutError):
         return None
 
 

@@ -111,7 +111,8 @@ class OwnMember:
                     backoff.reset()
                     await election.changed()
                 await asyncio.sleep(backoff.next_ms() / 1000)
-                if election.leader is None:
+                # Raft's leader announces itself only when it has imported its control plane.
+                if election.leader is None and not self._member.leader:
                     checks += 1
                     # At the first check an election may still be under way.
                     if checks == 2:

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.base.checks import Checks
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.edge.gateways.plans.hostnames import intersection
 from orchestra.control.edge.gateways.plans.inputs import (
@@ -24,7 +25,14 @@ from orchestra.control.edge.tls_secrets import CheckedCertificate
 from orchestra.control.insight.formatting import sentence
 from orchestra.control.insight.permissions import listing
 from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.route_checks.observations import GRACE_NS, Cause, Observation, worst_first
+from orchestra.control.insight.route_checks import authentication
+from orchestra.control.insight.route_checks.observations import (
+    GRACE_NS,
+    Cause,
+    Observation,
+    unchecked,
+    worst_first,
+)
 from orchestra.control.insight.route_checks.rules import RouteRule, rules_of_ingress, rules_of_route
 from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
@@ -103,11 +111,14 @@ def is_entry_point(kind: Kind) -> bool:
 class EntryPointChecks:
     """One pass over the entry points. It caches results, so create a new one for each pass."""
 
-    def __init__(self, sources: InsightSources, now_ns: int) -> None:
+    def __init__(self, sources: InsightSources, now_ns: int, checks: Checks) -> None:
+        self._checks = checks
         self._informers = sources.hub.informers
         # None until the cluster first has an Ingress or the Gateway API CRDs.
         self._edge = sources.edge()
         self._caches: Mapping[str, Informer] = {} if self._edge is None else self._edge.gateway_caches
+        reports = {} if self._edge is None else self._edge.proxies.current_reports()
+        self._auth_failures = authentication.failures_by_route(reports)
         self._now_ns = now_ns
         self._served_classes = served_names(self._informers.of(kinds.INGRESS_CLASS).list())
         self._gateways: dict[ResourceRef, _CheckedGateway | None] = {}
@@ -125,6 +136,12 @@ class EntryPointChecks:
 
     async def check(self, obj: ApiObject) -> EntryPoint:
         """Checks an object of a kind for which `is_entry_point` is true."""
+        name = ObjectName.of(obj)
+        with self._checks.guard(name.kind):
+            return await self._check(obj)
+        return EntryPoint(name, observations=[unchecked(self._checks.failures.pop(name.kind))])
+
+    async def _check(self, obj: ApiObject) -> EntryPoint:
         try:
             if isinstance(obj, kinds.INGRESS.message):
                 entry = self._check_ingress(obj)
@@ -137,7 +154,8 @@ class EntryPointChecks:
                 raise
             text = "It does not have the form that the Gateway API defines."
             return EntryPoint(ObjectName.of(obj), observations=[Observation(pb.BAD, text)])
-        entry.observations = worst_first(entry.observations)
+        failures = self._auth_failures.get(_source_of(entry.name), ())
+        entry.observations = worst_first((*entry.observations, *authentication.auth_server_faults(failures)))
         return entry
 
     def _is_younger(self, obj: ApiObject, age_ns: int) -> bool:
@@ -147,7 +165,9 @@ class EntryPointChecks:
         name = ObjectName.of(ingress)
         addresses = addresses_of(ingress)
         class_name = class_of(ingress)
-        entry = EntryPoint(name, rules=rules_of_ingress(ingress), is_ours=class_name in self._served_classes)
+        served = None if self._edge is None else self._edge.table.routes_of(_source_of(name))
+        rules = rules_of_ingress(ingress, authentication.served_auth_backend(served))
+        entry = EntryPoint(name, rules=rules, is_ours=class_name in self._served_classes)
         if not entry.is_ours:
             entry.summary = f'Its class "{class_name}" belongs to another controller, which is not checked.'
             if addresses:
@@ -414,11 +434,15 @@ class EntryPointChecks:
                 yield unresolved
         if _is_condition_true(route, status, "PartiallyInvalid"):
             yield Observation(pb.BAD, _condition_text(conditions["PartiallyInvalid"]))
-        source = f"{entry.name.kind}/{entry.name.namespace}/{entry.name.name}"
+        source = _source_of(entry.name)
         # If the route has lost a conflict, the condition Accepted is still true, but its message describes
         # the conflict.
         if self._edge is not None and "Accepted" in conditions and self._edge.table.conflicts_of(source):
             yield Observation(pb.BAD, _condition_text(conditions["Accepted"]))
+
+
+def _source_of(name: ObjectName) -> str:
+    return f"{name.kind}/{name.namespace}/{name.name}"
 
 
 def _restrictions(ingress: networking.Ingress) -> Iterator[Observation]:
