@@ -1,10 +1,14 @@
 """TLS to backends, TLS passthrough, TCP ports and the settings of handshakes, in a real HAProxy."""
 
 import asyncio
+import base64
 import contextlib
+import hashlib
 import ssl
 from collections import Counter
 
+import h2.connection
+import h2.events
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
@@ -14,7 +18,17 @@ from orchestra_agent.network.ingress.haproxy.plan import ProxyPlanner
 from orchestra_agent.network.ingress.haproxy.state import fresh_state
 from orchestra_agent.network.ingress.haproxy.system_ca import system_bundle
 from tests.integration.haproxy.ingresses import serve
-from tests.integration.haproxy.rig import PLAIN, SECURE, Connection, backend, host, pem, rule
+from tests.integration.haproxy.rig import (
+    PLAIN,
+    SECURE,
+    UPGRADE,
+    Connection,
+    backend,
+    host,
+    pem,
+    read_message,
+    rule,
+)
 from tests.integration.haproxy.tls_peers import ask, client, connect, server
 from tests.unit.control.edge.authorities import Identity, authority, secret_of
 from tests.unit.control.edge.ingress.translating import global_settings
@@ -22,6 +36,7 @@ from tests.unit.control.edge.leader import ingress, service
 
 ROOT = authority()
 POD = Identity("CN=pod", ROOT, names=["web.default.svc", "pod.example"])
+WEBSOCKET_GUID = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 PROXY = Identity("CN=proxy", ROOT)
 CERTIFICATE = secret_of("tls", own=Identity("CN=edge", names=["*.org"]))
 
@@ -226,3 +241,77 @@ async def test_passthrough_takes_the_client_from_the_proxy_protocol(rig):
     assert (await ask_as("192.0.2.7", "ranged.org")).served_by == "pod"
     with pytest.raises(ConnectionError):
         await ask_as("198.51.100.7", "ranged.org")
+
+
+async def endpoint_that_prefers_http2():
+    """Like a server in Go. Returns the server, and the protocol of each connection."""
+    context = server(POD)
+    context.set_alpn_protocols(["h2", "http/1.1"])
+    chosen = []
+
+    async def handle(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
+            chosen.append(writer.get_extra_info("ssl_object").selected_alpn_protocol())
+            if chosen[-1] == "h2":
+                return
+            request = await read_message(reader)
+            key = request.all("sec-websocket-key")[0] + WEBSOCKET_GUID
+            accepted = base64.b64encode(hashlib.sha1(key.encode()).digest()).decode()
+            head = "HTTP/1.1 101 OK\r\nconnection: upgrade\r\n"
+            head += f"upgrade: {request.all('upgrade')[0]}\r\nsec-websocket-accept: {accepted}\r\n\r\n"
+            writer.write(head.encode())
+            writer.write(await reader.read(100))
+
+    listener = await asyncio.start_server(handle, "127.0.0.1", 0, ssl=context)
+    return listener, chosen
+
+
+@pytest.mark.parametrize("tls", [None, {"authorities": ROOT.certificate}], ids=["any", "verified"])
+async def test_upgrades_reach_an_https_backend_over_http1_and_other_requests_over_http2(rig, tls):
+    listener, chosen = await endpoint_that_prefers_http2()
+    with contextlib.closing(listener):
+        rig.set_endpoints("web", listener.sockets[0].getsockname())
+        secure = backend("web", protocol=routes.Backend.HTTPS, tls=tls)
+        await rig.apply(host("a.test", rule("/open", "other"), rule("", backends=[secure])))
+        for protocol in ("websocket", "SPDY/3.1", "tailscale-control-protocol"):
+            connection = await rig.connect()
+            headers = {**dict(UPGRADE), "upgrade": protocol}
+            response = await connection.ask("a.test", headers=list(headers.items()))
+            assert (response.status, response.all("upgrade")) == (101, [protocol])
+            connection.writer.write(b"hello")
+            assert await connection.reader.readexactly(5) == b"hello"
+        assert (await rig.ask("a.test", "/open", headers=UPGRADE)).status == 503
+        assert await extended_connect(rig, "a.test") == b"200"
+        assert "h2" not in chosen
+        with contextlib.suppress(asyncio.IncompleteReadError):
+            await rig.ask("a.test")
+        assert chosen[-1] == "h2"
+
+
+async def extended_connect(rig, name):
+    """Opens a WebSocket as an HTTP/2 client does (RFC 8441). Returns the status."""
+    connection = await rig.connect()
+    session = h2.connection.H2Connection()
+    session.initiate_connection()
+    target = [(":scheme", "http"), (":path", "/"), (":authority", name)]
+    session.send_headers(1, [(":method", "CONNECT"), (":protocol", "websocket"), *target])
+    connection.writer.write(session.data_to_send())
+    while data := await connection.reader.read(1000):
+        for event in session.receive_data(data):
+            if isinstance(event, h2.events.ResponseReceived):
+                return dict(event.headers)[b":status"]
+    return None
+
+
+async def test_an_upgrade_stays_with_the_endpoint_of_its_session(rig):
+    rig.set_endpoints("web", *[await rig.endpoint(name, tls=server(POD)) for name in "abc"])
+    secure = backend("web", protocol=routes.Backend.HTTPS)
+    await rig.apply(host("a.test", rule("", backends=[secure], balancing={"affinity": {"name": "route"}})))
+    for _ in range(3):
+        first = await rig.ask("a.test")
+        cookie = ("cookie", first.all("set-cookie")[0].partition(";")[0])
+        for _ in range(3):
+            assert (await rig.ask("a.test", headers=[cookie])).served_by == first.served_by
+            upgraded = await rig.ask("a.test", headers=[cookie, *UPGRADE])
+            # Another endpoint's response would have a new cookie.
+            assert (upgraded.status, upgraded.all("set-cookie")) == (101, [])

@@ -55,8 +55,8 @@ SETTINGS: Final[dict[str, Declaration]] = {
 }
 ANNOTATIONS: Final[dict[str, Declaration]] = {
     "backend-protocol": supported(
-        "With `HTTPS`, the backend may also choose HTTP/2. With `FCGI`, the request that wakes a workload "
-        "that is scaled to zero gets status 503."
+        "With `HTTPS`, the backend may also choose HTTP/2, except for a request with `Upgrade`. With `FCGI`, "
+        "the request that wakes a workload that is scaled to zero gets status 503."
     ),
     "secure-backends": supported("This is the former name of `backend-protocol: HTTPS`."),
     "fastcgi-index": supported(),

@@ -140,7 +140,7 @@ def _read_transport(
     assert transport is not None
     try:
         fields = transport.spec()
-        fields.accept("maxIdleConnsPerHost", "disableHTTP2", "cipherSuites")
+        fields.accept("maxIdleConnsPerHost", "cipherSuites")
         timeouts = fields.nested("forwardingTimeouts")
         timeouts.accept("idleConnTimeout", "readIdleTimeout", "pingTimeout")
         if milliseconds := timeouts.milliseconds("dialTimeout"):
@@ -164,6 +164,7 @@ def _backend_tls(transport: Referenced, fields: Fields) -> routes.BackendTls:
     if "spiffe" in fields.names():
         raise Unusable("Orchestra does not support the field spiffe")
     tls.versions = versions_of(fields)
+    tls.no_http2 = fields.flag("disableHTTP2")
     # The proxy can present only one certificate.
     for name in fields.texts("certificatesSecrets", items_max=1):
         tls.client_certificate = tls_files.client_certificate(transport, name)

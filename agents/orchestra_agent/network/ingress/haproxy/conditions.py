@@ -22,7 +22,7 @@ from orchestra_agent.network.ingress.haproxy.paths import normalized_path
 
 # The limit on a rule's header matches, and on its query parameter matches. The Gateway API allows 16 of each,
 # and a line of HAProxy's configuration has at most 64 words.
-_MATCHES_MAX: Final = 16
+MATCHES_MAX: Final = 16
 _DECODED_PATH: Final = "var(txn.path),url_dec"
 
 
@@ -51,8 +51,8 @@ def mismatch_test(match: routes.Match) -> str:
 
 def other_tests(rule: routes.Rule) -> list[str]:
     """Returns the tests for a rule's method, headers and query parameters. Raises: UnservableRule."""
-    if max(len(rule.headers), len(rule.query_parameters)) > _MATCHES_MAX:
-        raise UnservableRule(f"a rule matches more than {_MATCHES_MAX} headers or query parameters")
+    if max(len(rule.headers), len(rule.query_parameters)) > MATCHES_MAX:
+        raise UnservableRule(f"a rule matches more than {MATCHES_MAX} headers or query parameters")
     tests = (
         [f"method -m str -- {escape_word(checked_token(rule.method, 'the method'))}"] if rule.method else []
     )
@@ -98,10 +98,10 @@ def widened_tests(rule: routes.Rule, is_rejected: Callable[[str], bool]) -> list
         prefix = widened_prefix(rule.path)
         tests = [f"var(txn.path),url_dec -i -m beg -- {escape_word(prefix)}"] if prefix else []
     tests += accepted_other_tests(routes.Rule(method=rule.method)) or []
-    for header in rule.headers[:_MATCHES_MAX]:
+    for header in rule.headers[:MATCHES_MAX]:
         present = routes.Rule(headers=[_any_value(header)])
         tests += accepted_other_tests(routes.Rule(headers=[header])) or accepted_other_tests(present) or []
-    for parameter in rule.query_parameters[:_MATCHES_MAX]:
+    for parameter in rule.query_parameters[:MATCHES_MAX]:
         present = routes.Rule(query_parameters=[_any_value(parameter)])
         tests += (
             accepted_other_tests(routes.Rule(query_parameters=[parameter]))

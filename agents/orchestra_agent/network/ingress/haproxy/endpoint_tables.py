@@ -39,7 +39,9 @@ def table_name(backend: BackendSpec) -> str:
     """Returns the name of a backend's table. Backends that differ only in their directives share one."""
     # The keys for requests begin with a host name, which has no slash. A key that begins with a slash would
     # stay in the map for one more change (see `state.py`), and hide the entries with shorter keys meanwhile.
-    return "t/" + digest(backend.service, backend.protocol, backend.server_arguments, backend.table)
+    # The table has the servers' names, which depend on all their arguments.
+    arguments = backend.tls_arguments + backend.server_arguments
+    return "t/" + digest(backend.service, backend.protocol, arguments, backend.table)
 
 
 # The entries of each table that a plan has computed, by its name and its endpoints' servers.

@@ -1,8 +1,9 @@
 """Replaces a routing rule that chooses among its backends by a request's headers with several plain rules.
 
-A rule does that if it has a canary, or sticky sessions and several backends. Each of the plain rules has the
-original's matches and policies, so a canary is protected exactly like the main backend. The master cannot do
-this itself: it resolves conflicts rule by rule, so a part of a rule that has lost could still be served.
+A rule does that if it has a canary, sticky sessions and several backends, or an HTTPS backend that may choose
+HTTP/2. Each of the plain rules has the original's matches and policies, so a canary is protected exactly like
+the main backend. The master cannot do this itself: it resolves conflicts rule by rule, so a part of a rule
+that has lost could still be served.
 
 A canary's weight ends up only in map entries, and so changes without a reload.
 """
@@ -12,14 +13,47 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.ingress.haproxy.conditions import MATCHES_MAX
 from orchestra_agent.network.ingress.haproxy.policies.affinity import balancing_of, session_pattern
 
 _ALWAYS: Final = "always"
 _NEVER: Final = "never"
+_HAS_UPGRADE: Final = routes.Match(type=routes.Match.PATTERN, name="upgrade", value=".+")
 
 
 def expand_rule(rule: routes.Rule) -> Iterator[routes.Rule]:
     """Yields the rules to compile in place of this one, in the order of their precedence."""
+    for each in _rules_by_backend(rule):
+        if upgrading := _upgrade_rule(each):
+            yield upgrading
+        yield each
+
+
+def _upgrade_rule(rule: routes.Rule) -> routes.Rule | None:
+    """Returns a copy of a rule that sends requests with an Upgrade header over HTTP/1.1, if it needs one.
+
+    To a backend that has chosen HTTP/2, HAProxy would send an extended CONNECT (RFC 8441), which few servers
+    accept. It avoids that only for WebSockets. Other requests keep HTTP/2, because they may be gRPC calls.
+    """
+    if rule.grpc or len(rule.headers) >= MATCHES_MAX or not any(_offered_http2(rule)):
+        return None
+    upgrading = routes.Rule()
+    upgrading.CopyFrom(rule)
+    upgrading.headers.append(_HAS_UPGRADE)
+    for backend in _offered_http2(upgrading):
+        backend.tls.no_http2 = True
+    return upgrading
+
+
+def _offered_http2(rule: routes.Rule) -> Iterator[routes.Backend]:
+    """Yields the backends and fallbacks to which the proxy offers HTTP/2 in the TLS handshake."""
+    for backend in rule.backends:
+        for each in (backend, backend.fallback):
+            if each.protocol == routes.Backend.HTTPS and not each.tls.no_http2:
+                yield each
+
+
+def _rules_by_backend(rule: routes.Rule) -> Iterator[routes.Rule]:
     if rule.HasField("canary") and len(rule.backends) == 1:
         yield from _canary_rules(rule)
         return

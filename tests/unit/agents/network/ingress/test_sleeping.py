@@ -67,7 +67,8 @@ def test_the_setting_a_sleep_and_a_wake_need_no_reload_and_leave_other_backends_
     ],
 )
 def test_only_the_first_passage_has_the_rules_and_leads_to_the_agent(protocol, is_grpc, ending) -> None:
-    backends = [backend("web", protocol=protocol)]
+    # Without HTTP/2, upgrades need no backends of their own.
+    backends = [backend("web", protocol=protocol, tls={"no_http2": not is_grpc})]
     plan = planned(host("", rule(backends=backends, grpc=is_grpc, timeout_ms=-1)), is_awake=True)
     first, second = (pool for pool in plan.pools.values() if pool.servers)
     assert first.servers[HELD].endswith(ending)
