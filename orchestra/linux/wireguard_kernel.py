@@ -1,6 +1,6 @@
 """Reads and changes a WireGuard device of the kernel over generic netlink, as the program `wg` does.
 
-Source: linux/wireguard.h and linux/genetlink.h. The constants have the kernel's names without their prefix.
+Source: linux/wireguard.h. The constants have the kernel's names without their prefix.
 """
 
 import socket
@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Final
 
+from orchestra.linux.generic_netlink import GENERIC, GENERIC_HEADER, encode_socket_address, family_id
 from orchestra.linux.ip import IpNetwork
 from orchestra.linux.netlink import (
     DUMP,
@@ -22,12 +23,6 @@ from orchestra.linux.netlink import (
 from orchestra.linux.rtnetlink import family_of
 from orchestra.linux.wireguard import DeviceState, Endpoint, PeerChange, PeerState
 
-_NETLINK_GENERIC = 16
-# The controller of generic netlink, which looks up the message type of a family by the family's name.
-_GENL_ID_CTRL = 16
-_CTRL_CMD_GETFAMILY = 3
-_CTRL_ATTR_FAMILY_ID = 1
-_CTRL_ATTR_FAMILY_NAME = 2
 # Commands.
 _GET_DEVICE = 0
 _SET_DEVICE = 1
@@ -51,8 +46,6 @@ _FAMILY = 1
 _IPADDR = 2
 _CIDR_MASK = 3
 
-# struct genlmsghdr: the command and the version. Attributes follow it.
-_HEADER: Final = struct.Struct("=BBxx")
 _U16: Final = struct.Struct("=H")
 # An attribute has at most 64 KiB, so a peer with more allowed IPs than this is changed in several messages.
 _ALLOWED_IPS_PER_MESSAGE: Final = 500
@@ -65,8 +58,10 @@ class KernelControl:
         self._name = name
 
     def read(self) -> DeviceState:
-        with Netlink(_NETLINK_GENERIC) as kernel:
-            return decode_device(kernel.request(_family_id(kernel), self._head(_GET_DEVICE), DUMP))
+        with Netlink(GENERIC) as kernel:
+            return decode_device(
+                kernel.request(family_id(kernel, "wireguard"), self._head(_GET_DEVICE), DUMP)
+            )
 
     def change(self, peers: Sequence[PeerChange], private_key: bytes = b"", port: int = 0) -> None:
         own = encode_attribute(_PRIVATE_KEY, private_key) if private_key else b""
@@ -74,19 +69,13 @@ class KernelControl:
         bodies = [own] if own else []
         for peer in peers:
             bodies += [_nested(_PEERS, _nested(0, part)) for part in _encode_peer(peer)]
-        with Netlink(_NETLINK_GENERIC) as kernel:
-            family = _family_id(kernel)
+        with Netlink(GENERIC) as kernel:
+            family = family_id(kernel, "wireguard")
             for body in bodies:
                 kernel.request(family, self._head(_SET_DEVICE) + body)
 
     def _head(self, command: int) -> bytes:
-        return _HEADER.pack(command, 1) + encode_attribute(_IFNAME, self._name)
-
-
-def _family_id(kernel: Netlink) -> int:
-    request = _HEADER.pack(_CTRL_CMD_GETFAMILY, 1) + encode_attribute(_CTRL_ATTR_FAMILY_NAME, "wireguard")
-    reply = decode_attributes(kernel.request(_GENL_ID_CTRL, request)[0], _HEADER.size)
-    return _number(reply[_CTRL_ATTR_FAMILY_ID])
+        return GENERIC_HEADER.pack(command, 1) + encode_attribute(_IFNAME, self._name)
 
 
 def _nested(kind: int, attributes: bytes) -> bytes:
@@ -103,7 +92,7 @@ def _encode_peer(peer: PeerChange) -> Iterator[bytes]:
     flags = (_REMOVE_ME if peer.remove else 0) | (_REPLACE_ALLOWED_IPS if peer.replace_allowed_ips else 0)
     settings = encode_attribute(_FLAGS, flags)
     if peer.endpoint is not None:
-        settings += encode_attribute(_ENDPOINT, _encode_endpoint(peer.endpoint))
+        settings += encode_attribute(_ENDPOINT, encode_socket_address(peer.endpoint.ip, peer.endpoint.port))
     if peer.keepalive_seconds is not None:
         settings += encode_attribute(_KEEPALIVE, _U16.pack(peer.keepalive_seconds))
     for start in range(0, max(len(peer.allowed_ips), 1), _ALLOWED_IPS_PER_MESSAGE):
@@ -116,15 +105,6 @@ def _encode_network(network: IpNetwork) -> bytes:
     attributes = encode_attribute(_FAMILY, _U16.pack(family_of(network)))
     attributes += encode_attribute(_IPADDR, network.network_address.packed)
     return _nested(0, attributes + encode_attribute(_CIDR_MASK, bytes((network.prefixlen,))))
-
-
-def _encode_endpoint(endpoint: Endpoint) -> bytes:
-    """Returns a struct sockaddr_in or sockaddr_in6."""
-    head = _U16.pack(family_of(endpoint.ip)) + endpoint.port.to_bytes(2, "big")
-    if endpoint.ip.version == 4:
-        return head + endpoint.ip.packed + bytes(8)
-    # The flow label precedes the address, and the scope follows it.
-    return head + bytes(4) + endpoint.ip.packed + bytes(4)
 
 
 def _decode_endpoint(value: bytes) -> Endpoint:
@@ -140,7 +120,7 @@ def decode_device(bodies: Iterable[bytes]) -> DeviceState:
     device: dict[int, bytes] = {}
     peers: dict[bytes, PeerState] = {}
     for body in bodies:
-        values = decode_attributes(body, _HEADER.size)
+        values = decode_attributes(body, GENERIC_HEADER.size)
         device |= values
         for _, encoded in iter_attributes(values.get(_PEERS, b"")):
             peer = decode_attributes(encoded)

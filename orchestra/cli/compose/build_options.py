@@ -3,15 +3,21 @@
 Each key is applied, or else reported with the reason. The module does no I/O.
 """
 
+import re
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
+from orchestra.compose.conversion.containers import looks_secret
 from orchestra.compose.model.build import Build
 from orchestra.compose.project import Project
 from orchestra.images.building.dockerfiles import Builder
 
 # The variables through which the builder gets secrets whose source is a variable begin with this.
 _SECRET_VARIABLE_PREFIX: Final = "ORCHESTRA_BUILD_SECRET_"
+# The variables that would change what the builder itself does.
+_BUILDER_VARIABLE: Final = re.compile(
+    r"PWD|\w+_PROXY|(DOCKER|BUILDKIT|BUILDX|BUILDAH|PODMAN|CONTAINERS?|REGISTRY|SSH|LD)_\w+", re.IGNORECASE
+)
 _NEEDS_BUILDKIT: Final = "needs docker with the buildx plugin"
 _NEEDS_MORE_THAN_CLASSIC: Final = "needs podman, buildah, or docker with the buildx plugin"
 
@@ -33,7 +39,11 @@ def builder_options(
     for name, value in build.get("args", {}).items():
         # An argument without a value, here and in the environment, keeps the Dockerfile's default.
         given = project.environment.get(name) if value is None else value
-        if given is not None:
+        if given is not None and looks_secret(name, given) and not _BUILDER_VARIABLE.fullmatch(name):
+            # Other users of the machine can read a command line. The builder looks this name up instead.
+            options.environment[name] = given
+            arguments.append(f"--build-arg={name}")
+        elif given is not None:
             arguments.append(f"--build-arg={name}={given}")
     arguments += [f"--label={name}={value}" for name, value in build.get("labels", {}).items()]
     arguments += [f"--add-host={entry.replace('=', ':', 1)}" for entry in build.get("extra_hosts", ())]

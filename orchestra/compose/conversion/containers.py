@@ -90,7 +90,7 @@ def add_variables(
             continue
         if names.env_var_name(name) is not None:
             context.warn((*path, name), "is left out: a variable's name must be printable ASCII without '='")
-        elif names.config_key(name) is None and (name in from_files or _looks_secret(name, value)):
+        elif names.config_key(name) is None and (name in from_files or looks_secret(name, value)):
             secret_values[name] = value.encode(errors="surrogateescape")
         else:
             container.env.add(name=name, value=literal(value) or None)
@@ -99,7 +99,8 @@ def add_variables(
         container.envFrom.add().secretRef.localObjectReference.name = secret
 
 
-def _looks_secret(name: str, value: str) -> bool:
+def looks_secret(name: str, value: str) -> bool:
+    """Guesses whether a variable holds a password or another secret."""
     if _SECRET_VALUE.search(value):
         return True
     # By convention, a variable such as POSTGRES_PASSWORD_FILE has the path of the secret.

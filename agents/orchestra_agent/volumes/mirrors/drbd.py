@@ -16,9 +16,9 @@ from typing import Final
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.addresses import MIRROR_PORTS
-from orchestra.objects.volumes import mirrors
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.mirrors import drbd_netlink
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
 from orchestra_agent.volumes.mirrors.drbd_status import STAND_ALONE, STATUS_FILE, Device, parse_devices
 from orchestra_agent.volumes.mirrors.programs import run
@@ -38,18 +38,6 @@ DISK_OPTIONS: Final = (
     # A resynchronization keeps 1 MiB in flight, and slows down to 8 MiB/s while pods use the same disk.
     "--c-fill-target=1M",
     "--c-min-rate=8M",
-)
-NETWORK_OPTIONS: Final = (
-    # A write is acknowledged once both nodes have it on disk.
-    "--protocol=C",
-    "--cram-hmac-alg=sha256",
-    # A resynchronization compares checksums first, and sends only the blocks that really differ.
-    "--csums-alg=sha256",
-    "--verify-alg=sha256",
-    "--connect-int=2",
-    f"--ping-int={mirrors.PING_INTERVAL_SECONDS}",
-    # This one is in tenths of a second.
-    f"--ping-timeout={mirrors.PING_TIMEOUT_SECONDS * 10}",
 )
 # The kernel calls this program on certain events, and drbdadm, the default, fails for a resource that has no
 # configuration file. DRBD then refuses to resynchronize. It ignores a program that does not exist.
@@ -112,11 +100,6 @@ async def _attach_loop_device(file: Path) -> str:
     # Otherwise fstrim would punch holes into the file, and a full disk could then fail a write.
     Path("/sys/block", Path(device).name, "queue/discard_max_bytes").write_text("0")
     return device
-
-
-def _address_argument(endpoint: str) -> str:
-    address, _, port = endpoint.rpartition(":")
-    return f"ipv6:[{address}]:{port}" if ":" in address else f"ipv4:{address}:{port}"
 
 
 class Resource:
@@ -231,10 +214,11 @@ class Resource:
         """Makes DRBD connect, and reconnect after interruptions. An endpoint is "ADDRESS:PORT"."""
         # This also undoes the change of `promote_alone`.
         await self._setup("disk-options", _BLOCK_WITHOUT_PEER)
-        addresses = map(_address_argument, (own_endpoint, other_endpoint))
         # If both copies have changed, as after a forced promotion, the peer's changes are overwritten.
-        options = [*NETWORK_OPTIONS, *(["--discard-my-data=yes"] if is_peer else [])]
-        await run("drbdsetup", "connect", self.name, *addresses, *options, f"--shared-secret={secret}")
+        request = drbd_netlink.connect_request(
+            self.name, own_endpoint, other_endpoint, secret, discards_data=is_peer
+        )
+        await in_daemon_thread(lambda: drbd_netlink.connect(request))
 
     async def disconnect(self) -> None:
         """Drops the connection as if the network had failed, which blocks the primary's writes.

@@ -137,7 +137,7 @@ services:
   app:
     build:
       context: .
-      args: [GIVEN=1, FROM_ENV, UNSET]
+      args: [GIVEN=1, FROM_ENV, UNSET, NPM_TOKEN=sesame]
       labels: {team: a}
       extra_hosts: ["db=10.0.0.1"]
       target: last
@@ -181,5 +181,7 @@ def test_each_key_of_a_build_is_applied_or_reported(builder):
     assert [each for each in options.arguments if "build-arg" in each] == [
         "--build-arg=GIVEN=1",
         "--build-arg=FROM_ENV=2",
+        "--build-arg=NPM_TOKEN",
     ]
+    assert options.environment["NPM_TOKEN"] == "sesame"
     assert "sesame" not in " ".join(options.arguments)
