@@ -88,6 +88,35 @@ async def test_a_probe_that_cannot_be_run_says_which_program_is_missing(
         assert event.obj.message.endswith('exec: "no-such-program": executable file not found in $PATH')
 
 
+async def test_no_status_or_event_shows_the_value_of_a_secret(master: Master, tmp_path: Path) -> None:
+    async with running(settings(master, tmp_path)):
+        data = {"WORDS": b"open sesame\n", "FOLDER": b"../sesame", "TOKEN": b"sesame-street"}
+        await master.client.create(core.Secret(metadata={"namespace": "default", "name": "s"}, data=data))
+        wanted = pod("private", ["sleep", "1000"])
+        wanted.spec.volumes.add(name="d").volumeSource.emptyDir.SetInParent()
+        probe = wanted.spec.containers[0].readinessProbe
+        probe.handler.exec.command.extend(["sh", "-c", 'echo "no entry with $TOKEN"; exit 1'])
+        probe.periodSeconds = 1
+        probe.timeoutSeconds = DEADLINE_SECONDS
+        wanted.spec.containers.add(name="program", command=["$(WORDS)"])
+        mount = {"name": "d", "mountPath": "/mnt", "subPathExpr": "$(FOLDER)"}
+        wanted.spec.containers.add(name="mount", command=["true"], volumeMounts=[mount])
+        for container in wanted.spec.containers:
+            container.envFrom.add().secretRef.localObjectReference.name = "s"
+        await master.client.create(wanted)
+        awaited = {'exec: "$(WORDS)": executable', "subPath $(FOLDER) leads out", "no entry with $(TOKEN)"}
+
+        def has_all(change: Any) -> bool:
+            assert "sesame" not in change.obj.message
+            awaited.difference_update([each for each in awaited if each in change.obj.message])
+            return not awaited
+
+        async with master.client.watch("events", "default") as watch:
+            await until_read(watch, has_all)
+        found = await seen(master, "private", lambda each: "$(FOLDER)" in str(each) and "exec: " in str(each))
+        assert "sesame" not in str(found)
+
+
 async def test_what_a_python_program_prints_is_in_its_log_at_once(master: Master, tmp_path: Path) -> None:
     async with running(settings(master, tmp_path)):
         program = "import time; print('up'); time.sleep(1000)"

@@ -109,7 +109,7 @@ def variable_name(prefix: str, name: str) -> str:
     return prefix + _INVALID_NAME_CHARACTER.sub("_", name.upper())
 
 
-def _port_variable_names(index: int, name: str) -> list[str]:
+def port_variable_names(index: int, name: str) -> list[str]:
     """Returns the names of the variables that hold a port's number. `index` is its position in `ports`."""
     names = ["PORT"] if index == 0 else []
     if name:
@@ -131,7 +131,7 @@ def hardcoded_port(container: core.Container, port: core.ContainerPort) -> int:
 
 def port_if_set_in_env(container: core.Container, port: core.ContainerPort, number: int) -> int:
     """Returns `number` if the container's `env` sets this port's PORT or PORT_<NAME> to it, or else 0."""
-    names = _port_variable_names(list(container.ports).index(port), port.name)
+    names = port_variable_names(list(container.ports).index(port), port.name)
     return number if any(e.name in names and e.value == str(number) for e in container.env) else 0
 
 
@@ -143,7 +143,7 @@ def port_mismatch(
     `image_env` has the image's variables as NAME=value. A value that comes from there causes no warning.
     """
     for index, port in enumerate(ports):
-        for name in _port_variable_names(index, port.name):
+        for name in port_variable_names(index, port.name):
             value = variables.get(name)
             if value != str(port.host_port) and f"{name}={value}" not in image_env:
                 return (

@@ -11,6 +11,7 @@ The instructions come from the pod's state machine, and the outcomes go back to 
 """
 
 import asyncio
+import traceback
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -44,6 +45,7 @@ from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.pod_model.spec.service_variables import cluster_ip_variables, service_variables
 from orchestra_agent.pods.containers.container_spec import StartContext, container_spec
 from orchestra_agent.pods.containers.pod_images import PodImages
+from orchestra_agent.pods.containers.redaction import Redactor
 from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.pods.containers.termination_message import with_termination_message
 from orchestra_agent.pods.context import WorkerContext
@@ -92,7 +94,8 @@ class ContainerRunner:
         self._images = images
         self._context = context
         self._directory = directory
-        self._send = send
+        self._deliver = send
+        self._redactor = Redactor(context.configs, pod.metadata.namespace)
         self._blocking = BlockingCalls()
         # Held while a log gets its symlink, which would be left behind if the logs were removed meanwhile.
         self.linking_log = asyncio.Lock()
@@ -110,6 +113,9 @@ class ContainerRunner:
 
     def manifest_of(self, name: str) -> core.Container:
         return container_of(self.pod, name)
+
+    async def _send(self, event: events.Event) -> None:
+        await self._deliver(self._redactor.event(event, self.pod))
 
     async def start(self, instruction: instructions.StartContainer) -> None:
         """Starts a container, sends Started or StartFailed, and removes the files of its earlier runs."""
@@ -148,21 +154,16 @@ class ContainerRunner:
         except RuntimeFailure as error:
             container = self.manifest_of(instruction.container)
             in_image = spec is not None and spec.root.base == "image"
-            # For the message, prefer the manifest's command: in `spec.argv`, a $(VARIABLE) may have been
-            # replaced by the value of a Secret. But only `spec.argv` includes the image's own entrypoint.
-            words: Sequence[str]
-            if container.command:
-                words = container.command
-            elif spec is not None and spec.root.layers:
-                words = spec.argv
-            else:
-                words = container.args
-            message = explain_start_error(error, words, in_image=in_image)
+            # The message splits the program's name into words, after which a value could not be recognized.
+            words = spec.argv if spec is not None else container.command or container.args
+            program = self._redactor.text(next(iter(words), ""), container)
+            message = explain_start_error(error, [program], in_image=in_image)
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, "StartError", message)
             )
         except Exception as error:  # noqa: BLE001 - the state machine needs an answer
-            log.error("a container could not be started because of a bug", error, container=name)
+            trace = self._redactor.text(traceback.format_exc(), self.manifest_of(instruction.container))
+            log.error("a container could not be started because of a bug", container=name, why=trace)
             message = f"{type(error).__name__}: {error}"
             await self._send(
                 events.StartFailed(instruction.container, instruction.run, "StartError", message)
@@ -222,6 +223,7 @@ class ContainerRunner:
         # During an in-place resize, the pod's cgroup has to get its new limits before the container starts.
         await self._resizer.before_start(instruction.container, instruction.run)
         container = self.manifest_of(instruction.container)
+        self._redactor.remember(container)
         start_context = StartContext(
             context.settings,
             replace(context.node, pod_addresses=network.addresses),
@@ -344,6 +346,8 @@ class ContainerRunner:
                 self._record(container, "Warning", reason, message)
 
     def _record(self, container: str, event_type: str, reason: str, message: str) -> None:
+        if event_type == "Warning":
+            message = self._redactor.text(message, self.manifest_of(container))
         self._context.reporter.record(
             self.pod, instructions.RecordEvent(event_type, reason, message, container)
         )
