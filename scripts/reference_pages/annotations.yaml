@@ -474,6 +474,11 @@ sections:
       means: >-
         Orchestra has given the node the label `node-role.kubernetes.io/control-plane`, and does not add it
         again after you remove it.
+    orchestra.dev/backend-namespace:
+      where: EndpointSlice
+      by: the Gateway controller
+      means: >-
+        The namespace of the UDPRoute's backend from which the slice's endpoints are copied. Only a cluster-admin may write such a slice.
     orchestra.dev/endpoint-weight:
       where: EndpointSlice
       by: the Gateway controller

@@ -155,6 +155,7 @@ class AgentHub:
         self._drain_notifier: DrainNotifier = DrainNotifier(
             self._sessions, objects.clock, self.rounds.delay_ms
         )
+        self._recorder = recorder
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
@@ -223,7 +224,7 @@ class AgentHub:
         self.follow()
         # Called for its side effect: it tells `liveness` how much extra time agents need to reconnect.
         self._welcomes.pace()
-        self._feed.start_leading()
+        self._feed.start_leading(self._recorder)
 
     def stop(self) -> None:
         """Ends all sessions, without counting their nodes as lost."""

@@ -20,7 +20,7 @@ from orchestra.control.edge.udp_endpoints import UdpBackend, weighted_slices
 from orchestra.objects import intstr
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ENDPOINT_SLICE, SERVICE, SERVICE_CIDR, ApiObject
-from orchestra.objects.network.endpoint_weights import ENDPOINT_WEIGHT
+from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE, ENDPOINT_WEIGHT
 from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
@@ -187,6 +187,7 @@ class FrontServices:
                     ports = [(_udp_port_name(port), content.target_port)]
                     result = _empty_slice(service, name, family, ports, protocol="UDP")
                     result.metadata.annotations[ENDPOINT_WEIGHT] = str(content.weight)
+                    result.metadata.annotations[BACKEND_NAMESPACE] = content.namespace
                     # Without a nodeName, an endpoint does not make its node a candidate for announcing the
                     # Service's address. That node might have no proxy for the other ports.
                     for address in content.addresses:
@@ -201,7 +202,7 @@ class FrontServices:
         slices = self._slices.by_index(BY_SERVICE, f"{reference.namespace}/{reference.service}")
         for port in service.spec.ports:
             if (port.port, port.protocol) == (reference.port, "UDP"):
-                yield UdpBackend(port.name, reference.weight, slices)
+                yield UdpBackend(port.name, reference.weight, slices, reference.namespace)
 
 
 def _udp_port_name(port: int) -> str:
@@ -256,8 +257,10 @@ def _reset_applied_settings(service: core.Service, metadata: meta.ObjectMeta, ad
 
 
 def _content(endpoint_slice: discovery.EndpointSlice) -> tuple[object, ...]:
-    weight = endpoint_slice.metadata.annotations.get(ENDPOINT_WEIGHT)
-    return endpoint_slice.endpoints, endpoint_slice.ports, weight
+    annotations = [
+        endpoint_slice.metadata.annotations.get(name) for name in (ENDPOINT_WEIGHT, BACKEND_NAMESPACE)
+    ]
+    return endpoint_slice.endpoints, endpoint_slice.ports, annotations
 
 
 def _replace_endpoints(wanted: discovery.EndpointSlice, live: discovery.EndpointSlice) -> None:

@@ -29,6 +29,7 @@ class UdpBackend(NamedTuple):
     weight: int
     # The EndpointSlices of the Service.
     slices: Collection[discovery.EndpointSlice]
+    namespace: str = ""
 
 
 class WeightedSlice(NamedTuple):
@@ -38,6 +39,8 @@ class WeightedSlice(NamedTuple):
     addresses: Sequence[str]
     # The weight of each address.
     weight: int
+    # The namespace of the backend.
+    namespace: str
 
 
 def weighted_slices(backends: Sequence[UdpBackend], family: str) -> Iterator[WeightedSlice]:
@@ -62,7 +65,8 @@ def weighted_slices(backends: Sequence[UdpBackend], family: str) -> Iterator[Wei
             addresses = [address for address, port in found if port == target_port]
             for number, start in enumerate(range(0, len(addresses), size)):
                 identity = index, target_port, number
-                yield WeightedSlice(identity, target_port, addresses[start : start + size], weight)
+                part = addresses[start : start + size]
+                yield WeightedSlice(identity, target_port, part, weight, backends[index].namespace)
 
 
 def _endpoints(backend: UdpBackend, family: str) -> list[tuple[str, int]]:

@@ -192,6 +192,26 @@ class PolicyEvaluator:
             return ConnectionVerdict(egress, SideVerdict(Reason.OWN_NODE))
         return ConnectionVerdict(egress, self._side(INGRESS, destination, source, connection))
 
+    def admits_namespace(
+        self, namespace: str, pod: TrafficEndpoint, protocol: str, port: int, version: int
+    ) -> bool:
+        """Whether a pod's ingress policies admit some pod of a namespace, whose users can choose its labels.
+
+        An ipBlock is compared with the destination's own address, which stands for that of a neighbor.
+        """
+        source = TrafficEndpoint(Role.POD, addresses=pod.addresses, namespace=namespace)
+        connection = PolicyConnection(source, pod, protocol, port, version)
+        policies = self.isolating(pod, INGRESS)
+        for policy in policies:
+            for match in self._match_rules(policy, INGRESS, source, connection):
+                fits = (
+                    self._fit(peer, pod.namespace, source, address_of(source, version))
+                    for peer in peers_of(match.rule)
+                )
+                if match.allows or (match.has_port and PeerFit.OTHER_LABELS in fits):
+                    return True
+        return not policies
+
     def isolating(self, pod: TrafficEndpoint, direction: str) -> tuple[networking.NetworkPolicy, ...]:
         """Returns the policies that isolate a pod in a direction."""
         return tuple(

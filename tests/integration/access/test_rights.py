@@ -20,8 +20,8 @@ from orchestra.client import Credentials
 from orchestra.objects.kinds import KINDS, POD
 from orchestra.objects.pods.isolation import CONFINED
 from orchestra.pb import access_v1_pb2 as access
+from orchestra.pb import discovery, rbac
 from orchestra.pb import etcd_rpc_pb2 as etcd
-from orchestra.pb import rbac
 from orchestra.store.mvcc.keyindex import prefix_end
 from tests.integration.access.secure_master import secure_master
 from tests.unit.store import samples
@@ -221,6 +221,19 @@ async def test_nobody_grants_more_than_it_holds(master):
     await master.good("create rolebinding all --clusterrole cluster-admin --user ada --as ada")
     # Within one namespace that is far from the whole cluster.
     assert "Forbidden" in (await master.run("token create --as ada"))[2]
+
+
+async def test_only_a_cluster_admin_writes_a_slice_in_the_name_of_another_namespace(master):
+    ada = master.client(await master.user("ada", "view"))
+    await master.good("create role slices --verb create --resource endpointslices")
+    await master.good("create rolebinding slices --role slices --user ada")
+    labels = {"endpointslice.kubernetes.io/managed-by": "orchestra-edge"}
+    metadata = {"namespace": "default", "generateName": "s-", "labels": labels}
+    await ada.create(discovery.EndpointSlice(metadata=metadata, addressType="IPv4"))
+    metadata["annotations"] = {"orchestra.dev/backend-namespace": "bank"}
+    with pytest.raises(Forbidden, match="only the Gateway controller"):
+        await ada.create(discovery.EndpointSlice(metadata=metadata, addressType="IPv4"))
+    await master.owner.create(discovery.EndpointSlice(metadata=metadata, addressType="IPv4"))
 
 
 async def test_a_dry_run_counts_on_a_planned_role_and_gives_no_rights(master, tmp_path):

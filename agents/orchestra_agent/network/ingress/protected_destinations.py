@@ -27,11 +27,11 @@ from orchestra_agent.network.ingress.haproxy.desired import (
 )
 from orchestra_agent.network.ingress.haproxy.tenancy import ADMIN_NAMESPACE
 from orchestra_agent.network.ingress.protected_pods import (
+    ServiceFrontends,
     listed_endpoints,
     protected_ports_by_pod,
-    services_by_cluster_ip,
 )
-from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+from orchestra_agent.network.services.catalog import ServiceCatalog
 
 _UNSERVABLE: Final = routes.Answer(
     status=500, text="500: the proxy cannot serve the rule for this request: see `orchestra why HOST`\n"
@@ -134,7 +134,7 @@ class _DestinationChecker:
             target = resolve_alias(self._catalog, named, self._domain)
             ports = [named, (*target.service, target.port)]
             addresses = self._endpoints.get(named, frozenset())
-        ports += ((*self._by_cluster_ip[ip], port) for ip, port in addresses if ip in self._by_cluster_ip)
+        ports += self._frontends.ports_at(addresses)
         # The ports themselves are compared too, because a Service that is scaled to zero has no pods.
         yield from (each for each in self._protected if each.port in ports)
         for pod in addresses.union(*(listed_endpoints(self._catalog, port) for port in ports)):
@@ -145,5 +145,5 @@ class _DestinationChecker:
         return protected_ports_by_pod(self._catalog, self._protected)
 
     @cached_property
-    def _by_cluster_ip(self) -> dict[str, ServiceKey]:
-        return services_by_cluster_ip(self._catalog)
+    def _frontends(self) -> ServiceFrontends:
+        return ServiceFrontends(self._catalog)

@@ -1,9 +1,9 @@
 """Keeps the routes of other namespaces from leading to the pods behind a protected Ingress.
 
 A route may name only Services of its own namespace. But an ExternalName Service or a hand-written
-EndpointSlice can lead anywhere, also by way of another Service's cluster IP. The proxy would then serve a
-protected application without its access control, and also past any NetworkPolicy that admits only the proxy.
-So such a backend is "withheld": it gets no endpoints, and its rules respond with 500.
+EndpointSlice can lead anywhere, also by way of another Service's address or node port. The proxy would then
+serve a protected application without its access control, and also past any NetworkPolicy that admits only the
+proxy. So such a backend is "withheld": it gets no endpoints, and its rules respond with 500.
 
 A Service protects only pods that it selects itself. Otherwise a tenant could take down another's application
 by protecting an alias of it.
@@ -83,12 +83,12 @@ def _withheld_backends(
     if not suspects:
         return {}
     by_pod = protected_ports_by_pod(catalog, protected)
-    by_cluster_ip = services_by_cluster_ip(catalog)
+    frontends = ServiceFrontends(catalog)
     withheld = {}
     for backend in suspects:
         target = resolve_alias(catalog, backend, domain)
         ports = [(*target.service, target.port)]
-        ports += ((*by_cluster_ip[host], port) for host, port in endpoints[backend] if host in by_cluster_ip)
+        ports += frontends.ports_at(endpoints[backend])
         pods = endpoints[backend].union(*(listed_endpoints(catalog, port) for port in ports))
         for each in (each for pod in sorted(pods) for each in by_pod.get(pod, ())):
             if each.port[0] != backend[0] and each.trusted_namespaces.isdisjoint(("*", backend[0])):
@@ -108,13 +108,27 @@ def protected_ports_by_pod(
     return by_pod
 
 
-def services_by_cluster_ip(catalog: ServiceCatalog) -> dict[str, ServiceKey]:
-    """Returns the Service of each cluster IP. With hand-written endpoints, any may lead to protected pods."""
-    return {
-        address: (service.metadata.namespace, service.metadata.name)
-        for service in catalog.all_services()
-        for address in (service.spec.clusterIP, *service.spec.clusterIPs)
-    }
+class ServiceFrontends:
+    """Finds the Service ports to which a node forwards the connections to an address."""
+
+    def __init__(self, catalog: ServiceCatalog) -> None:
+        # The host is "" for a node port. A node serves that at all its addresses, whatever name leads there.
+        self._ports: dict[Address, list[ServicePort]] = {}
+        for service in catalog.all_services():
+            spec = service.spec
+            balancers = (each.ip for each in service.status.loadBalancer.ingress)
+            hosts = {spec.clusterIP, *spec.clusterIPs, *spec.externalIPs, *balancers} - {""}
+            for port in spec.ports:
+                target = service.metadata.namespace, service.metadata.name, port.port
+                for host in hosts:
+                    self._ports.setdefault((host, port.port), []).append(target)
+                if port.nodePort:
+                    self._ports.setdefault(("", port.nodePort), []).append(target)
+
+    def ports_at(self, addresses: Iterable[Address]) -> Iterator[ServicePort]:
+        for host, port in addresses:
+            yield from self._ports.get((host, port), ())
+            yield from self._ports.get(("", port), ())
 
 
 def may_lead_to_other_pods(catalog: ServiceCatalog, key: ServiceKey) -> bool:

@@ -67,6 +67,11 @@ class Rounds:
         """Whether there are too many agents to serve them all in one event loop iteration."""
         return len(self._outbox_events) > AT_ONCE
 
+    @property
+    def next_revision(self) -> int:
+        """A revision that is newer than every bookmark so far."""
+        return self._store.revision + 1
+
     def delay_ms(self) -> int:
         """Returns the longest delay that the rate limit adds before a change reaches the last agent.
 

@@ -19,6 +19,7 @@ from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.drains import ready_uids, terminating_uids
 from orchestra.control.agents.feeds.network import NetworkFeed
 from orchestra.control.agents.feeds.policies import PolicyFeed
+from orchestra.control.agents.feeds.slice_guard import SliceGuard
 from orchestra.control.agents.feeds.volumes import VolumeFeed
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
@@ -40,6 +41,7 @@ from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
+from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informer, Informers, latest
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
@@ -76,6 +78,8 @@ class ObjectFeed:
         self._slices = informers.of(ENDPOINT_SLICE)
         self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
+        self._guard = SliceGuard(informers, self.policies, self._send_derived)
+        self.policies.on_applied = self._guard.check_soon
         self._replica_sets = informers.of(REPLICA_SET)
         self._deployments = informers.of(DEPLOYMENT)
         self._configs = ConfigFeed(informers, sessions)
@@ -97,14 +101,16 @@ class ObjectFeed:
             *self._configs.subscribe(),
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
+            self._guard.stop,
         ]
         # A reconnecting agent normally gets only the changes that it has missed. But the informers do not
         # report deletions from before the subscription. So `Rounds` records the current store revision: an
         # agent that was last updated at an earlier revision may need all objects again.
         self._rounds.record_subscription()
 
-    def start_leading(self) -> None:
+    def start_leading(self, recorder: Recorder) -> None:
         """Starts to drain the pods that were already terminating when this master became the leader."""
+        self._guard.recorder = recorder
         self._drain_notifier.start_leading()
         terminating = self._terminating_before_leading or {}
         self._terminating_before_leading = None
@@ -131,6 +137,7 @@ class ObjectFeed:
             await informer.wait_revision(revision)
         # The policy feed processes the informers' changes in a background task.
         await self.policies.wait_until_applied()
+        await self._guard.wait_until_checked()
 
     def snapshot(self, node: str, *, keeps_pods: bool = False) -> dict[Hashable, bytes]:
         """Returns the node-specific updates, such as the node's pods, for its newly connected agent.
@@ -239,6 +246,7 @@ class ObjectFeed:
         namespace = service.metadata.namespace
         name = service.metadata.name
         self._send_to_all(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
+        self._guard.service_changed(old, new)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
@@ -248,7 +256,14 @@ class ObjectFeed:
         # `drains` numbers the EndpointSlice changes, and agents report the number of the last one that they
         # have applied. So it must see this change before the change is sent.
         drained_pods = self._drain_notifier.drains.slice_changed(old, new, service, stand_ins)
-        self._send_to_all(old, new)
+        if new is None:
+            self._guard.forget(latest(old, new))
+            self._send_to_all(old, new)
+        elif (allowed := self._guard.allowed_part(new)) is new:
+            self._send_to_all(old, new)
+        else:
+            self._send_derived(allowed)
+        self._guard.check_soon()
         if new is not None and WAKES in new.metadata.annotations:
             # The Service's workload can scale to zero, so clients may be waiting for this endpoint.
             self._rounds.expedite()
@@ -281,6 +296,11 @@ class ObjectFeed:
             return bool(replica_set.spec.replicas)
         # In a rolling update, the replacement belongs to another ReplicaSet.
         return bool(deployment.spec.replicas)
+
+    def _send_derived(self, endpoint_slice: discovery.EndpointSlice) -> None:
+        """Queues a slice whose content depends on other objects, and so is newer than its own revision."""
+        key = ENDPOINT_SLICE.number, endpoint_slice.metadata.namespace, endpoint_slice.metadata.name
+        self._rounds.put(key, encode_update(endpoint_slice, deterministic=True), self._rounds.next_revision)
 
     def _send_to_all(self, old: ApiObject | None, new: ApiObject | None, precedes: str | None = None) -> None:
         """Queues a change for every agent.

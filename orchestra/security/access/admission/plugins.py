@@ -21,6 +21,7 @@ from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     CLUSTER_TRUST_BUNDLE,
     CSI_NODE,
+    ENDPOINT_SLICE,
     LEASE,
     NAMESPACE,
     NODE,
@@ -36,6 +37,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.kinds.families import RoleBindingLike
 from orchestra.objects.network.cluster_ips import addresses_of
+from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE, backend_namespace_of
 from orchestra.objects.network.ranges import comma_separated, service_networks
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
 from orchestra.objects.strategies.strategy import strategy_of
@@ -56,7 +58,7 @@ from orchestra.store.objects.encoding import with_expanded_fields
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleLike
-    from orchestra.pb import certificates, core
+    from orchestra.pb import certificates, core, discovery
 
 # How many single rights `NoEscalation` checks in one role. The role `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
@@ -77,6 +79,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         ReadableParameters(gate),
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
+        GatewaySlices(gate, store),
         PodSecurityWarnings(gate, store),
         OutOfRangeAddressWarning(gate, store),
     )
@@ -366,6 +369,17 @@ class PodSecurityWarnings(_CallerPlugin):
                 CALLER.get().add_audit_annotation(
                     f"{LABEL_PREFIX}audit-violations", f"would violate {problem}"
                 )
+
+
+class GatewaySlices(_CallerPlugin):
+    """Keeps a user from writing an EndpointSlice that may lead wherever another namespace's slices may."""
+
+    kinds = (ENDPOINT_SLICE,)
+
+    async def admit(self, request: "Request[discovery.EndpointSlice]") -> None:
+        is_foreign = backend_namespace_of(request.obj) != request.obj.metadata.namespace
+        if is_foreign and not await self._gate.allows(CALLER.get().user, EVERYTHING):
+            raise request.forbidden(f"only the Gateway controller may write a slice with {BACKEND_NAMESPACE}")
 
 
 class OutOfRangeAddressWarning(_CallerPlugin):

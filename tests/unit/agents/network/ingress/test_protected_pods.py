@@ -52,6 +52,10 @@ def catalog():
     add_service(made, "bank", "web", [POD[0]], selector={"app": "web"}, clusterIP="10.43.0.5")
     add_service(made, "bank", "twin", [POD[0]], selector={"app": "web"}, clusterIP="10.43.0.6")
     add_service(made, "bank", "set", [POD[0], "10.244.1.3"], selector={"app": "web"}, clusterIP="None")
+    exposed = [{"name": "http", "port": 80, "nodePort": 30080}]
+    add_service(
+        made, "bank", "out", [POD[0]], selector={"app": "web"}, ports=exposed, externalIPs=["192.0.2.80"]
+    )
     add_service(made, "other", "hop", **external_name("web.bank.svc"))
     add_service(made, "other", "by-hand", [POD[0]], clusterIP="10.43.0.7")
     return made
@@ -103,6 +107,9 @@ def served(catalog, protected=("bank", "web"), trusted=()):
         external_name(*POD),
         {"pods": [POD[0]]},
         external_name("10.43.0.7"),
+        external_name("192.0.2.1", 30080),
+        external_name("node.example.org", 30080),
+        external_name("192.0.2.80"),
         {"pods": ["10.43.0.7"], "slice_ports": [{"name": "http", "port": 80}]},
     ],
 )

@@ -60,7 +60,7 @@ class Leader:
     async def create(self, *objects):
         for obj in objects:
             await self.objects.create(obj)
-            if getattr(obj, "status", None) and obj.status.podIP:
+            if isinstance(obj, core.Pod) and obj.status.podIP:
                 await self.objects.mutate(
                     POD,
                     obj.metadata.namespace,
