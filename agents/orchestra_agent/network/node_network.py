@@ -145,6 +145,7 @@ class NodeNetwork:
         # For the VPN gateway.
         self.names = self._names
         self.serve_vpn_dns = self.servers.serve_vpn_dns
+        self.proxy_link = self.servers.proxy_link
         self.shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )

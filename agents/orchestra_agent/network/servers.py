@@ -19,6 +19,7 @@ from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter.kernel_services import DNS_SERVER, KernelServices
+from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, dns_frontends
 from orchestra_agent.node.address import NodeAddress
@@ -81,6 +82,7 @@ class NetworkServers:
         self._rootless_dns_sockets: dict[str, list[int]] = {}
         # On the VPN gateway: the IPv4 range of its clients.
         self._vpn_cidr: IPv4Network | None = None
+        self.proxy_link = ProxyLink()
         self._announcer: Announcer | None = None
         self._has_load_balancer = asyncio.Event()
         catalog.subscribe(self._service_changed)
@@ -211,7 +213,9 @@ class NetworkServers:
         from orchestra_agent.network.dns.server import DnsServer
 
         if self._dns is None:
-            self._dns = DnsServer(self._catalog, self._cluster, docker_pods=self._docker_pods)
+            self._dns = DnsServer(
+                self._catalog, self._cluster, docker_pods=self._docker_pods, proxy_link=self.proxy_link
+            )
             self._dns.observer = self._dns_observer
         await self._dns.serve(*await self._dns_sockets(str(self._gateway)))
 

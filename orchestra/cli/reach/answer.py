@@ -17,7 +17,7 @@ from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import port_text
 from orchestra.objects.selectors import selector_from
 from orchestra.objects.strategies.namespace import NAME_LABEL
-from orchestra.objects.traffic.peers import Role, TrafficEndpoint
+from orchestra.objects.traffic.peers import VPN_LABELS, Role, TrafficEndpoint, names_vpn
 from orchestra.objects.traffic.verdicts import (
     PeerFit,
     PolicyConnection,
@@ -175,6 +175,8 @@ def _name(end: TrafficEndpoint) -> str:
             return f"the proxy of {of_node}"
         case Role.DNS:
             return f"the DNS server of {of_node}" if end.node else "the DNS server of its node"
+        case Role.VPN:
+            return "a client of the VPN"
         case Role.NODE:
             return of_node
     return end.addresses[0]
@@ -339,6 +341,9 @@ def _mismatches(
         yield f"{address} is {place}" if address else f"the {other_end} has no known address"
     elif other.role in (Role.NODE, Role.OUTSIDE):
         yield f"{address or f'the {other_end}'} belongs to no pod, so only an ipBlock can match it"
+    elif other.role is Role.VPN and not names_vpn(peer):
+        label = selector_text(meta.LabelSelector(matchLabels=VPN_LABELS))
+        yield f"a peer selects the VPN's clients only if it names {label}"
     else:
         if unmet := _unmatched_labels(peer.podSelector, other.labels):
             yield f"the {other_end} has {unmet}"

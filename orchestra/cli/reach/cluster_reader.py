@@ -6,14 +6,17 @@ adds a caveat to the result.
 
 from collections.abc import Iterable
 from contextlib import suppress
+from dataclasses import replace
+from ipaddress import ip_address, ip_network
 from typing import Any
 
-from orchestra.base.errors import Forbidden, NotFound
+from orchestra.base.errors import ApiError, Forbidden, NotFound
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, Kind, ObjectT
 from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.objects.traffic.api_access import ApiServer, api_servers
+from orchestra.objects.traffic.peers import VPN_ENDPOINT, TrafficEndpoint
 from orchestra.pb import core, meta, networking
 
 
@@ -49,6 +52,24 @@ class ReachabilityReader:
         """Reads the endpoints of the `kubernetes` Service, if the user may."""
         with suppress(Forbidden, NotFound):
             self.api_servers = api_servers(await self.session.client.get(ENDPOINTS, *KUBERNETES_SERVICE_KEY))
+
+    async def vpn_client(self, address: str = "") -> TrafficEndpoint | None:
+        """Returns the end for the VPN's client with an address, or with "" for any client.
+
+        The result is None if the address is not in the clients' range, or if that range is unknown.
+        """
+        try:
+            status = await self.session.client.vpn.gateway()
+        except ApiError as error:
+            if not address:
+                self.note(f"The addresses of the VPN's clients are unknown: {error.message}.")
+            return None
+        ranges = [each for each in map(ip_network, status.source_cidrs) if each.num_addresses > 1]
+        if address and not any(ip_address(address) in each for each in ranges):
+            return None
+        # The first host address is the gateway's own.
+        addresses = (address,) if address else tuple(str(each[2]) for each in ranges)
+        return replace(VPN_ENDPOINT, node=status.gateway.node, addresses=addresses)
 
     async def list_all_namespaces(self, kind: Kind[ObjectT]) -> list[ObjectT]:
         """Lists pods or Services across all namespaces, or only in the session's if that is forbidden."""

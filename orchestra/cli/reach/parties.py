@@ -37,6 +37,7 @@ from orchestra.objects.traffic.peers import (
     DNS_ENDPOINT,
     PROXY_ENDPOINT,
     PROXY_LABELS,
+    VPN_ENDPOINT,
     Role,
     TrafficEndpoint,
     canonical_address,
@@ -115,6 +116,8 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
             )
         ends = (end for node in cluster.nodes.values() for end in proxy_and_dns_endpoints(node))
         return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_ENDPOINT])
+    if argument == "vpn" and is_source:
+        return Party([await cluster.vpn_client() or VPN_ENDPOINT])
     if argument == "dns" and not is_source:
         return Party([DNS_ENDPOINT])
     if not ip_problem(argument):
@@ -202,6 +205,8 @@ async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_sou
             load_balancer_ips = (each.ip for each in service.status.loadBalancer.ingress)
             if address in (*service.spec.clusterIPs, *service.spec.externalIPs, *load_balancer_ips):
                 return Party(service=service, version=version)
+    if end.role is Role.OUTSIDE and is_source and ip_address(address).is_private:
+        end = await cluster.vpn_client(address) or end
     # Policies treat the built-in DNS server like a pod only when it receives a connection, and the proxy only
     # when it opens one. In the opposite direction, each of them counts as its node.
     if end.role is (Role.DNS if is_source else Role.PROXY):
@@ -211,6 +216,16 @@ async def _party_at_address(cluster: ReachabilityReader, address: str, *, is_sou
 
 async def targets_of(cluster: ReachabilityReader, party: Party, port: Port) -> list[ConnectionTarget]:
     """Finds where connections to a port of the destination arrive. Raises: ApiError, OrchestraError."""
+    service = party.service
+    if (
+        service is not None
+        and service.spec.clusterIP == "None"
+        and service.spec.selector
+        and not service.spec.ports
+    ):
+        # Such a Service, as for each Compose service, is only a name for its pods.
+        pods = await _pods_of(cluster, service, f"service {name_of(service)}")
+        party = Party([_end_of(cluster, pod, is_source=False) for pod in pods])
     if party.service is not None:
         return await _service_targets(
             cluster, party.service, _service_port(party.service, port), party.version

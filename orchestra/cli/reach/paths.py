@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.reach.parties import ConnectionTarget
+from orchestra.objects.network.wireguard.vpn import source_address
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
 from orchestra.objects.traffic.peers import (
     DNS_ENDPOINT,
@@ -79,9 +80,12 @@ class PathFinder:
     ) -> Iterator[Path]:
         """Yields the paths of one IP version, or of all for 0. Raises: OrchestraError for too many."""
         # These are the nodes that are a source, or whose node port or hostPort is used. A node always reaches
-        # its own pods, so pods on these nodes are not equivalent to pods elsewhere.
+        # its own pods, so pods on these nodes are not equivalent to pods elsewhere. Nor are those on the
+        # VPN's gateway, which see a client's own address.
         distinct_nodes = {
-            end.node for end in (*sources, *(t.entry[0] for t in targets if t.entry)) if end.role is Role.NODE
+            end.node
+            for end in (*sources, *(t.entry[0] for t in targets if t.entry))
+            if end.role in (Role.NODE, Role.VPN)
         }
         source_groups = _group_by(sources, lambda end: self._equivalence_key(end, distinct_nodes))
         target_groups = _group_by(
@@ -136,6 +140,8 @@ class PathFinder:
                 yield leaving, self._gateway(entry.node)
         elif pod.role is not Role.POD or source.role in (Role.POD, Role.PROXY):
             yield sent, source
+        elif source.role is Role.VPN:
+            yield sent, source if source.node == pod.node else self._translated_vpn_client(source)
         elif source.role is Role.NODE:
             yield from (
                 (sent, seen_source)
@@ -172,6 +178,12 @@ class PathFinder:
                 yield source
             if uses_gateway or routing == "Mixed":
                 yield self._gateway(source.node)
+
+    def _translated_vpn_client(self, client: TrafficEndpoint) -> TrafficEndpoint:
+        """Returns a client of the VPN as the pods on other nodes than the VPN's gateway see it."""
+        cidrs = self._nodes.get(client.node, core.Node()).spec.podCIDRs
+        addresses = (source_address(ip_network(each, strict=False)) for each in cidrs)
+        return replace(client, addresses=tuple(map(str, addresses)))
 
     def _gateway(self, node: str) -> TrafficEndpoint:
         """Returns an end for the node itself, with its gateway addresses in place of its InternalIPs."""

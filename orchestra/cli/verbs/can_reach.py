@@ -45,6 +45,8 @@ async def _can_reach(session: Session) -> int:
             reader.note("The two have no IP family in common.")
     if any(each.service and not each.entry for each in targets) and source.ends[0].role is Role.OUTSIDE:
         reader.note("The answer assumes that the client has a route to an address of the service.")
+    if source.ends[0].role is Role.VPN:
+        reader.note("The client's owner also needs the right to create services/proxy for a Service there.")
     if output_format:
         session.write(FORMATTERS[output_format](report_data(outcomes, reader.notes)))
     elif not session.options.quiet:
@@ -58,9 +60,9 @@ COMMANDS = (
         "can-reach",
         "Check whether NetworkPolicies allow a connection, and which rule decides. SOURCE and DESTINATION "
         "are each an IP address, or [NAMESPACE/][TYPE/]NAME of a pod, a workload, a service or a node. The "
-        "source may also be 'proxy' (the ingress proxy), and the destination 'dns' (the cluster's DNS). No "
-        "packet is sent. The exit code is 0 if the answer is yes, and 1 if it is no, partly (only some of "
-        "the connections are allowed) or unknown.",
+        "source may also be 'proxy' (the ingress proxy) or 'vpn' (a client of the VPN), and the destination "
+        "'dns' (the cluster's DNS). No packet is sent. The exit code is 0 if the answer is yes, and 1 if it "
+        "is no, partly (only some of the connections are allowed) or unknown.",
         "SOURCE DESTINATION PORT[/PROTOCOL] [options]",
         (
             Flag("output", "The output format: json or yaml.", "o"),

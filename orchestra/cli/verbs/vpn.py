@@ -101,6 +101,8 @@ async def _add(session: Session) -> int:
     secret = "Its private key is shown only once." if private_key else "Fill in its private key."
     session.warn(f'Added the VPN client "{name}". {secret}')
     _explain_access(session, added.client)
+    if added.gateway.routes_problem:
+        session.warn(f"Warning: {added.gateway.routes_problem}")
     session.warn(_port_advice(added.gateway.gateway))
     if options.dns == "all":
         session.warn("While it is connected, all its DNS queries go through the cluster: see --dns.")
@@ -181,8 +183,8 @@ async def _gateway(session: Session) -> int:
     if is_change and (await calls.list()).clients:
         fields_to_update = "Endpoint and PublicKey" if options.node else "Endpoint"
         session.warn(f"Existing clients keep their configurations: update {fields_to_update} in them.")
-    if status.problem:
-        session.warn(f"Warning: {status.problem}")
+    for problem in filter(None, (status.problem, status.routes_problem)):
+        session.warn(f"Warning: {problem}")
     return 1 if status.problem and not is_change else 0
 
 

@@ -25,7 +25,7 @@ from orchestra.compose.conversion.services import PublishedPort, is_internal, na
 from orchestra.compose.project import KeyPath
 from orchestra.objects import intstr
 from orchestra.objects.pods.network import why_no_policies
-from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM
+from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM, VPN_LABELS
 from orchestra.pb import core, meta, networking
 
 # The prefix of a pod's label for each of its networks. The rest is the network's name in Docker.
@@ -158,7 +158,9 @@ def _add_policy(context: Context, group: Group, published: Sequence[PublishedPor
     peers = [_peer(None, {_network_label(name): "true"}) for name in _networks_of(context, group).values()]
     if peers:
         # `from` is a keyword in Python.
-        getattr(spec.ingress.add(), "from").extend([*peers, _peer(SYSTEM, PROXY_LABELS)])
+        getattr(spec.ingress.add(), "from").extend(
+            [*peers, _peer(SYSTEM, PROXY_LABELS), _peer(SYSTEM, VPN_LABELS)]
+        )
     if published:
         rule = spec.ingress.add()
         for protocol, target in sorted({(port.protocol, port.target) for port in published}):

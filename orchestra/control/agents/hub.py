@@ -158,7 +158,7 @@ class AgentHub:
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
-        self.vpn = VpnFeed(self._sessions)
+        self.vpn = VpnFeed(self._sessions, self._feed.policies.set_vpn)
         self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         self._csi = CsiFeed(objects, informers, self._sessions)

@@ -121,6 +121,11 @@ def _select_nodes(nodes: Mapping[str, _NodeSummary]) -> list[str]:
     return sorted(name for _, name in sorted(eligible)[:NODES_MAX])
 
 
+def proxy_nodes(nodes: Iterable[core.Node]) -> list[str]:
+    """Returns the names of the nodes that run the proxy if the cluster has routes."""
+    return _select_nodes({node.metadata.name: _summarize(node) for node in nodes})
+
+
 def _with_only_public_addresses(status: FrontStatus) -> FrontStatus:
     """Leaves out the private addresses if there is a public one, which works for the clients of all sites."""
     nodes = tuple(

@@ -2,7 +2,8 @@
 
 The proxy and the cluster's DNS server run on every node. Each uses a reserved address of the node's pod CIDR,
 and not the IP of a Pod object. So that policies can select them anyway, they count as pods in kube-system
-with the labels PROXY_LABELS and DNS_LABELS. `Role` says for which connections they do.
+with the labels PROXY_LABELS and DNS_LABELS. `Role` says for which connections they do. The VPN's clients
+likewise have VPN_LABELS.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -14,10 +15,11 @@ from typing import Final
 from orchestra.objects.network.proxy_source import proxy_address
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.pb import core
+from orchestra.pb import core, networking
 
 SYSTEM: Final = "kube-system"
 PROXY_LABELS: Final = {"app.kubernetes.io/name": "orchestra-proxy"}
+VPN_LABELS: Final = {"app.kubernetes.io/name": "orchestra-vpn"}
 DNS_LABELS: Final = {"k8s-app": "kube-dns"}
 DNS_PORT: Final = 53
 # The names that CoreDNS's pods give their ports.
@@ -37,6 +39,8 @@ class Role(StrEnum):
     # A node's DNS server, at the first host address of the node's pod CIDR, such as 10.244.1.1. It counts as
     # a pod only for connections to its port 53. Its other traffic counts as the node's.
     DNS = "dns"
+    # A client of the VPN. It counts as a pod only for a peer for which `names_vpn` holds.
+    VPN = "vpn"
     # Anything else in a node's own network namespace, such as a pod with hostNetwork.
     NODE = "node"
     OUTSIDE = "outside"
@@ -66,6 +70,12 @@ PROXY_ENDPOINT: Final = TrafficEndpoint(Role.PROXY, namespace=SYSTEM, labels=PRO
 DNS_ENDPOINT: Final = TrafficEndpoint(
     Role.DNS, namespace=SYSTEM, labels=DNS_LABELS, ports=dict.fromkeys(DNS_PORT_NAMES.items(), DNS_PORT)
 )
+VPN_ENDPOINT: Final = TrafficEndpoint(Role.VPN, namespace=SYSTEM, labels=VPN_LABELS)
+
+
+def names_vpn(peer: networking.NetworkPolicyPeer) -> bool:
+    """Whether a peer has VPN_LABELS in the matchLabels of its podSelector."""
+    return all(peer.podSelector.matchLabels.get(key) == value for key, value in VPN_LABELS.items())
 
 
 def is_selectable(pod: core.Pod) -> bool:

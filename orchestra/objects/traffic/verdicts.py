@@ -23,6 +23,7 @@ from orchestra.objects.traffic.peers import (
     address_owner,
     canonical_address,
     is_selectable,
+    names_vpn,
     pod_endpoint,
     proxy_and_dns_endpoints,
 )
@@ -262,7 +263,7 @@ class PolicyEvaluator:
                 return PeerFit.OTHER_ADDRESS
             is_excepted = any(is_within(address, excepted) for excepted in getattr(peer.ipBlock, "except"))
             return PeerFit.EXCEPTED if is_excepted else PeerFit.MATCH
-        if endpoint.role in (Role.NODE, Role.OUTSIDE):
+        if endpoint.role in (Role.NODE, Role.OUTSIDE) or (endpoint.role is Role.VPN and not names_vpn(peer)):
             return PeerFit.NONE
         has_labels = selector_from(peer.podSelector).matches(endpoint.labels)
         if peer.HasField("namespaceSelector"):

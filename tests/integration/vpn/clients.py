@@ -2,9 +2,11 @@
 
 import asyncio
 import contextlib
+import http.client
 import io
 import os
 import socket
+import ssl
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -27,6 +29,17 @@ SERVICE_PORT = 80
 CAFE = Lan("cafe", ["laptop", "phone"], "192.168.7.0/24")
 # How long a packet that must be dropped is waited for.
 SILENCE_SECONDS = 0.3
+_WEB_SERVER = r"""
+import http.server, os, socketserver, sys
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        if self.path == "/echo":
+            self.wfile.write(b"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n")
+            while data := self.rfile.read1(): self.wfile.write(data)
+        else:
+            self.wfile.write(f"HTTP/1.0 200 OK\r\n\r\n{sys.argv[2]} {self.headers['x-real-ip']}".encode())
+socketserver.ThreadingTCPServer(("", int(os.environ["PORT"])), Handler).serve_forever()
+"""
 
 
 class Result(NamedTuple):
@@ -131,12 +144,33 @@ class Laptop:
         connection.recv(100)
         return connection
 
+    def get(self, address: str, name: str, path: str = "/", port: int = 80) -> str | int:
+        """Sends a request for a host name. Returns the body if the status is 200, the status, or 0 on a failure."""
+        try:
+            with self.connect(address, port, DEADLINE_SECONDS) as plain:
+                with (
+                    _unverified().wrap_socket(plain, server_hostname=name) if port == 443 else plain as stream
+                ):
+                    stream.sendall(f"GET {path} HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
+                    with http.client.HTTPResponse(stream) as response:
+                        response.begin()
+                        return response.read().decode() if response.status == 200 else response.status
+        except OSError:
+            return 0
+
     def resolve(self, name: str, record_type: str = "A", *, tcp: bool = False) -> list[str]:
         with self._network.entered(self._machine):
             reply = DNSRecord.question(name, record_type).send(
                 self.dns_server, tcp=tcp, timeout=DEADLINE_SECONDS, ipv6=":" in self.dns_server
             )
         return [str(record.rdata) for record in DNSRecord.parse(reply).rr]
+
+
+def _unverified() -> ssl.SSLContext:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
 
 
 def echoes(connection: socket.socket, seconds: float = DEADLINE_SECONDS) -> bool:
@@ -175,6 +209,27 @@ def connected(cluster: SitesCluster, machine: str, config: str) -> Iterator[Lapt
         yield Laptop(cluster, machine, path, (folder / "resolv.conf").read_text().splitlines())
     finally:
         wg_quick("down")
+
+
+def run_web_app(cluster: SitesCluster, app: str, node: str) -> None:
+    """Starts a pod and a Service that answer HTTP with `app` and the client's address, and echo after /echo."""
+    pod = cluster.pod(app, node, app)
+    pod["spec"]["containers"][0]["command"][2] = _WEB_SERVER
+    cluster.apply(pod, service(app, app))
+
+
+def ingress(name: str, host: str, services: dict[str, str], **spec: Any) -> dict[str, Any]:
+    """Returns an Ingress. `services` has the Service of each path."""
+    paths = [
+        {"path": path, "pathType": "Prefix", "backend": {"service": {"name": each, "port": {"name": "main"}}}}
+        for path, each in services.items()
+    ]
+    return {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "Ingress",
+        "metadata": {"name": name},
+        "spec": {"rules": [{"host": host, "http": {"paths": paths}}], **spec},
+    }
 
 
 def cluster_ip(cluster: SitesCluster, name: str) -> str:

@@ -1,13 +1,17 @@
-"""Real WireGuard clients behind NAT reach exactly the Services that their owners may use."""
+"""Real WireGuard clients behind NAT reach exactly the Services and routes that their owners may use."""
 
 import base64
+import contextlib
+import os
+import signal
 import socket
 from collections.abc import Iterator
 from ipaddress import ip_network
+from pathlib import Path
 
 import pytest
 
-from scripts.site_network.layout import PublicMachine
+from scripts.site_network.layout import Lan, PublicMachine
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import POD_PORT, SitesCluster
 from tests.integration.vpn.clients import (
@@ -18,22 +22,26 @@ from tests.integration.vpn.clients import (
     create_user,
     echoes,
     grant,
+    ingress,
     ingress_policy,
     new_client,
     run_app,
+    run_web_app,
     service,
     source_ranges,
     vpn_leftovers,
 )
 from tests.needs import needs, needs_sites
+from tests.waiting import DEADLINE_SECONDS
 
 pytestmark = [needs_sites, needs("wg", "wg-quick")]
 
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SitesCluster]:
-    with SitesCluster(tmp_path_factory.mktemp("vpn"), [PublicMachine("vm"), CAFE]) as cluster:
-        cluster.up(["vm"], ["vm"])
+    sites = [PublicMachine("vm"), Lan("home", ["pi"]), CAFE]
+    with SitesCluster(tmp_path_factory.mktemp("vpn"), sites) as cluster:
+        cluster.up(["vm"], ["vm", "pi"], "--pod-cidr=10.244.0.0/16,fd00:10:244::/56")
         run_app(cluster, "web", "vm")
         run_app(cluster, "db", "vm")
         yield cluster
@@ -136,6 +144,168 @@ def test_removing_one_client_leaves_the_other_and_deleted_rules_come_back(shared
         until(lambda: laptop.is_refused(laptop.dns_server, 7070))
         assert echoes(kept)
     shared.cli("vpn", "remove", "laptop")
+
+
+_COMPOSE_FILE = """
+name: home
+x-server: &server {image: "server:1", stop_grace_period: 1s}
+services:
+  photos:
+    <<: *server
+    container_name: album
+    networks: {front: {aliases: [pictures]}}
+    deploy: {placement: {constraints: [node.hostname == vm]}}
+  store:
+    <<: *server
+    networks: [back]
+    deploy: {placement: {constraints: [node.hostname == pi]}}
+  sealed: {<<: *server, network_mode: none}
+networks: {front: {}, back: {internal: true}}
+"""
+# Sends each client at the ports 80 and 81 its address.
+_COMPOSE_SERVER = """
+import select, socket
+servers = [socket.create_server(("", port)) for port in (80, 81)]
+while True:
+    client, peer = select.select(servers, [], [])[0][0].accept()
+    client.sendall(peer[0].encode())
+    client.close()
+"""
+
+
+def test_compose_services_in_several_networks(shared: SitesCluster) -> None:
+    folder = shared.directory / "home"
+    (folder / "server").mkdir(parents=True)
+    (folder / "server/main.py").write_text(_COMPOSE_SERVER)
+    shared.cli("push", str(folder / "server"), "server:1")
+    (folder / "compose.yaml").write_text(_COMPOSE_FILE)
+    compose = ("compose", "-f", str(folder / "compose.yaml"))
+    shared.cli(*compose, "up", "-d", "--wait")
+    carol = create_user(shared, "carol")
+    role, binding = grant("carol", "photos:81", "store")
+    for each in (role, binding):
+        each["metadata"] = {"name": "carol", "namespace": "home"}
+    shared.apply(role, binding)
+    with new_client(shared, "laptop", token=carol) as laptop, new_client(shared, "phone") as admin:
+        photos, store, sealed = (
+            until(lambda name=name: admin.resolve(f"{name}.home.svc.cluster.local"))[0]
+            for name in ("photos", "store", "sealed")
+        )
+        for alias in ("album", "pictures"):
+            assert laptop.resolve(f"{alias}.home.svc.cluster.local") == [photos]
+        for port in (80, 81):
+            assert until(lambda port=port: admin.greeting(photos, port)) == [admin.address]
+            assert until(lambda port=port: laptop.greeting(store, port))
+        assert laptop.greeting(photos, 81, DEADLINE_SECONDS) == [laptop.address]
+        assert laptop.is_refused(photos, 80)
+        assert not admin.greeting(sealed, 80, SILENCE_SECONDS)
+        for source in ("vpn", admin.address):
+            codes = [
+                command(shared, "can-reach", source, f"home/svc/{name}", "80").code
+                for name in ("photos", "store", "sealed")
+            ]
+            assert codes == [0, 0, 1]
+    shared.cli("vpn", "remove", "phone")
+    shared.cli("user", "revoke", "carol")
+    shared.cli(*compose, "down")
+
+
+def _gateway_api(kind: str, name: str, **spec: object) -> dict[str, object]:
+    return {
+        "apiVersion": "gateway.networking.k8s.io/v1",
+        "kind": kind,
+        "metadata": {"name": name},
+        "spec": spec,
+    }
+
+
+@needs("haproxy")
+def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> None:
+    run_web_app(shared, "shop", "pi")
+    run_web_app(shared, "vault", "vm")
+    listeners = [{"name": "own", "port": 8000, "protocol": "HTTP"}]
+    to_shop = [{"backendRefs": [{"name": "shop", "port": 80}]}]
+    shared.apply(
+        ingress("shop", "shop.home.arpa", {"/": "shop", "/admin": "vault"}),
+        ingress("any", "*.apps.home.arpa", {"/": "shop"}, tls=[{"hosts": ["*.apps.home.arpa"]}]),
+        ingress("vault", "vault.apps.home.arpa", {"/": "vault"}),
+        # The nodes do not serve this port, so only the Gateway's own address has it.
+        _gateway_api("Gateway", "own", gatewayClassName="orchestra", listeners=listeners),
+        _gateway_api(
+            "HTTPRoute", "own", parentRefs=[{"name": "own"}], hostnames=["own.home.arpa"], rules=to_shop
+        ),
+    )
+    dan = create_user(shared, "dan")
+    shared.apply(*grant("dan", "shop:main"))
+    with new_client(shared, "laptop", token=dan) as laptop, new_client(shared, "phone") as admin:
+        gateway = laptop.dns_server
+        served = f"shop {laptop.address}"
+        until(lambda: laptop.get(gateway, "shop.home.arpa") == served)
+        until(lambda: admin.get(gateway, "shop.home.arpa", "/admin") == f"vault {admin.address}")
+        assert laptop.get(gateway, "shop.home.arpa", "/admin") == 404
+        assert laptop.get(gateway, "vault.apps.home.arpa") == 404
+        assert laptop.get(gateway, "a.apps.home.arpa") == 308
+        assert laptop.get(gateway, "a.apps.home.arpa", port=443) == served
+        assert laptop.is_refused(gateway, 7070)
+
+        for name in ("shop.home.arpa", "a.apps.home.arpa"):
+            assert laptop.resolve(name) == [gateway]
+        assert admin.resolve("vault.apps.home.arpa") == [gateway]
+        assert laptop.resolve("vault.apps.home.arpa") == []
+        (gateway6,) = laptop.resolve("shop.home.arpa", "AAAA")
+        assert laptop.get(gateway6, "shop.home.arpa").startswith("shop fd00:10:94::")
+        assert laptop.get(gateway6, "vault.apps.home.arpa") == 404
+        (own,) = until(lambda: laptop.resolve("own.home.arpa"))
+        assert own == cluster_ip(shared, "own-orchestra")
+        until(lambda: laptop.get(own, "own.home.arpa", port=8000) == served)
+
+        with laptop.connect(gateway, 80, DEADLINE_SECONDS) as tunnel:
+            tunnel.sendall(
+                b"GET /echo HTTP/1.1\r\nHost: shop.home.arpa\r\nConnection: upgrade\r\nUpgrade: echo\r\n\r\n"
+            )
+            assert tunnel.recv(1000).startswith(b"HTTP/1.1 101")
+            shared.apply(*grant("dan", "shop:main", "db"))
+            until(lambda: laptop.greeting(cluster_ip(shared, "db")))
+            shared.stop("vm")
+            assert laptop.get(gateway, "shop.home.arpa") == served
+            shared.start_agent("vm")
+            while command(shared, "vpn", "gateway").code:
+                assert laptop.get(gateway, "vault.apps.home.arpa") in (404, 0)
+            assert echoes(tunnel)
+
+            # A proxy that cannot learn of a lost grant is out of that client's reach.
+            with _frozen_proxy(shared):
+                shared.apply(*grant("dan", "vault"))
+                until(lambda: laptop.is_refused(gateway, 80))
+            until(lambda: laptop.get(gateway, "vault.apps.home.arpa") == f"vault {laptop.address}")
+            assert laptop.get(gateway, "shop.home.arpa") == 404
+            assert not echoes(tunnel)
+
+        shared.cli("label", "node", "vm", "orchestra.dev/proxy=false")
+        assert "does not run the proxy" in command(shared, "vpn", "gateway").err
+        until(lambda: admin.is_refused(gateway, 80))
+        assert admin.resolve("shop.home.arpa") == []
+    shared.cli("delete", "ingress,httproute,gateway", "--all")
+    shared.cli("label", "node", "vm", "orchestra.dev/proxy-")
+    shared.cli("vpn", "remove", "phone")
+    shared.cli("user", "revoke", "dan")
+
+
+@contextlib.contextmanager
+def _frozen_proxy(cluster: SitesCluster) -> Iterator[None]:
+    """Stops the processes of the proxy on `vm` for a while."""
+    folder = str(cluster.directory / "vm" / "proxy").encode()
+    pids = []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if folder in path.read_bytes():
+                pids.append(int(path.parent.name))
+    assert pids
+    with contextlib.ExitStack() as stack:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+            stack.callback(os.kill, pid, signal.SIGCONT)
+        yield
 
 
 def test_who_may_manage_clients(shared: SitesCluster) -> None:

@@ -19,7 +19,8 @@ from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.resolvers import Resolvers
 from orchestra_agent.network.dns.settings import DnsServerSettings
-from orchestra_agent.network.dns.zone import Zone
+from orchestra_agent.network.dns.zone import Zone, answer_for_route
+from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 # The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
@@ -33,12 +34,14 @@ _SMALLEST_RECORD_BYTES: Final = 14
 # most `DnsServerSettings.reuse_s` seconds.
 _SHORT_LIVED: Final = object()
 _NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
+# The record types that give a host's addresses. SVCB (64) and HTTPS (65) may have them as hints.
+_ADDRESS_TYPES: Final = (QTYPE.A, QTYPE.AAAA, QTYPE.ANY, 64, 65)
 
 
 class DnsResponder:
     """Answers queries from the cluster's zone, and hands other names to the forwarder.
 
-    `own_address` is the IP address of this DNS server. `docker_pods` is explained at `DnsServer`.
+    `own_address` is the IP address of this DNS server. `DnsServer` explains `docker_pods` and `proxy_link`.
     """
 
     def __init__(
@@ -50,7 +53,9 @@ class DnsResponder:
         replies: ReplyCache,
         settings: DnsServerSettings,
         docker_pods: Mapping[str, list[str]],
+        proxy_link: ProxyLink,
     ) -> None:
+        self._proxy_link = proxy_link
         self._docker_pods = docker_pods
         self._catalog = catalog
         self._own_address = own_address
@@ -100,6 +105,11 @@ class DnsResponder:
             query.question, limit // _SMALLEST_RECORD_BYTES + 1, namespace
         )
         # A question instead of an answer means that the name is outside of the cluster's zone.
+        route_addresses = None
+        if isinstance(answer, DnsQuestion) and answer.type in _ADDRESS_TYPES:
+            route_addresses = self._proxy_link.resolve(b".".join(answer.name).decode("latin-1"), client)
+            if route_addresses:
+                answer = answer_for_route(answer.name, route_addresses, answer.type)
         if isinstance(answer, DnsQuestion):
             forwarded = answer
             cached = self._forwarder.cached(forwarded)
@@ -118,7 +128,8 @@ class DnsResponder:
         if not answer.authoritative or len(answer.records) > 1:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
-        if self._namespace_with(query.question, set().union(*self._docker_pods.values())):
+        docker_namespaces = set[str]().union(*self._docker_pods.values())
+        if route_addresses is not None or self._namespace_with(query.question, docker_namespaces):
             # The reply depends on the client, whereas all clients share the cache.
             return reply
         self._clear_cache_if_full()

@@ -17,6 +17,7 @@ from orchestra_agent.network.dns.replies import ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import TcpServer
 from orchestra_agent.network.dns.udp import UdpServer
+from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class DnsServer:
 
     `docker_pods` has the namespaces that each pod with Docker options searches, by the pod's address. The
     caller updates it. As under Docker, these clients resolve the Services of those namespaces without a
-    search list.
+    search list. `proxy_link` has the host names of routes for the VPN's clients.
     """
 
     def __init__(
@@ -44,7 +45,9 @@ class DnsServer:
         resolv_conf: Path = Path("/etc/resolv.conf"),
         settings: DnsServerSettings = _DEFAULTS,
         docker_pods: Mapping[str, list[str]] | None = None,
+        proxy_link: ProxyLink | None = None,
     ) -> None:
+        self._proxy_link = proxy_link or ProxyLink()
         self._docker_pods = {} if docker_pods is None else docker_pods
         self._catalog = catalog
         self._network = network
@@ -124,5 +127,6 @@ class DnsServer:
                 self.replies,
                 self._settings,
                 self._docker_pods,
+                self._proxy_link,
             )
         return self._responder.respond(query, client, is_tcp)

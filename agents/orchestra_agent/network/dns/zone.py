@@ -280,6 +280,11 @@ def _answer_with_addresses(
     return DnsAnswer(RCODE.NOERROR, [_record(name, _TYPE_BY_LENGTH[len(each)], RD(each)) for each in chosen])
 
 
+def answer_for_route(name: Name, addresses: Collection[bytes], type_: int) -> DnsAnswer:
+    """Answers for the host name of a route. Without an SOA record, clients do not cache a negative answer."""
+    return _answer_with_addresses(name, addresses, type_, len(addresses))._replace(authoritative=True)
+
+
 def _random_sample(items: Collection[T], max_records: int) -> list[T]:
     return random.sample(list(items), min(len(items), max_records))
 

@@ -37,6 +37,7 @@ from orchestra_agent.network.ingress.protected_pods import may_lead_to_other_pod
 from orchestra_agent.network.ingress.route_entries import RouteEntries
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.node_network import NodeNetwork
+from orchestra_agent.network.proxy_link import ServedByProxy
 from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
@@ -123,6 +124,8 @@ class IngressManager(Actor):
         self._lock = asyncio.Lock()
         self._wake = asyncio.Event()
         network.catalog.subscribe(self._service_changed)
+        network.proxy_link.routes = self.route_entries
+        network.proxy_link.reconfigure = self._changed
 
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
         """Applies the routes in a batch of updates.
@@ -177,9 +180,17 @@ class IngressManager(Actor):
                         self._progress.mark_applied(requested_changes)
                     else:
                         pause = min(max((self._now() - self._starting_since) / 10, _FAST_TICK_S), _TICK_S)
+                    self._confirm_to_vpn()
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause if self.route_entries else None):
                         await self._wake.wait()
+
+    def _confirm_to_vpn(self) -> None:
+        if self._failing_since is not None or (self._is_current and self._program is None):
+            self._network.proxy_link.confirm(ServedByProxy(None, {}))
+        elif self._is_current:
+            listening = {name: each.addresses for name, each in self._desired.listeners.items()}
+            self._network.proxy_link.confirm(ServedByProxy(self._desired.vpn, listening))
 
     async def _reconcile(self) -> bool:
         """Reconciles once. Returns False if it should be repeated soon, for example while a pod starts."""
@@ -371,6 +382,7 @@ class IngressManager(Actor):
                 # The proxy connects to pods from these addresses, so that NetworkPolicies can recognize it.
                 sources=tuple(str(family.proxy_address) for family in families),
                 cluster_ranges=self._node_facts.cluster_ranges,
+                vpn=network.proxy_link.restrictions(),
             )
             self._desired, self._withheld = withhold_protected_pods(
                 self._desired, route_entries.protected, network.catalog, self._node_facts.domain

@@ -37,6 +37,8 @@ class RouteEntries:
         self.fronts: dict[str, routes.Front] = {}
         self.hosts: dict[HostKey, routes.Host] = {}
         self.certificates: dict[str, bytes] = {}
+        # Increases with each change.
+        self.revision = 0
         # For each port of a Service, the number of entries in `hosts` whose rules send requests to it.
         self.backends: Counter[ServicePort] = Counter()
         # The same for the ports that rules protect.
@@ -100,6 +102,7 @@ class RouteEntries:
         before = self._encoded.get(key)
         if before == encoded:
             return False
+        self.revision += 1
         if before is not None:
             del self._encoded[key]
             self._remove(routes.Piece.FromString(before))

@@ -3,11 +3,14 @@
 A *grant* names Services as an RBAC rule does, and an *access* is the set of grants that some clients share.
 
 Only cluster IPs and the pods of headless Services are destinations. External IPs and load balancer addresses
-are not: a user who may edit a Service could set them to any address.
+are not: a user who may edit a Service could set them to any address. A headless Service without ports stands
+for every port of its pods.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import product
 from typing import Final, NamedTuple
 
 from orchestra.linux.ip import Ip
@@ -20,18 +23,21 @@ from orchestra_agent.network.services.frontends import parse_ip
 # The most destinations of all accesses together. It bounds the time that nft takes for each change.
 DESTINATIONS_MAX: Final = 50_000
 _PROTOCOL_NUMBERS: Final = {"TCP": 6, "UDP": 17, "SCTP": 132}
+_PORT_NUMBER: Final = re.compile("[1-9][0-9]{0,4}")
 
 
 class Destination(NamedTuple):
     """An address and port at which clients reach a Service."""
 
     ip: Ip
+    # Both are 0 for every protocol and port.
     protocol: int
     port: int
 
 
 class ServicePort(NamedTuple):
     name: str
+    # 0 for a headless Service without ports.
     number: int
     destinations: frozenset[Destination]
 
@@ -50,6 +56,9 @@ def ports_of(
     service: core.Service, slices: Iterable[discovery.EndpointSlice], families: Sequence[FamilyRanges]
 ) -> tuple[ServicePort, ...]:
     """Returns those ports of a Service that have a destination."""
+    if service.spec.clusterIP == "None" and not service.spec.ports:
+        everything = frozenset(Destination(ip, 0, 0) for each in slices for ip in _pod_ips(each, families))
+        return (ServicePort("", 0, everything),) if everything else ()
     service_cidrs = [cidr for family in families for cidr in family.service_cidrs]
     cluster_ips = [
         ip
@@ -70,18 +79,34 @@ def ports_of(
 def _pods_by_port_name(
     slices: Iterable[discovery.EndpointSlice], families: Sequence[FamilyRanges]
 ) -> dict[str, list[tuple[Ip, int]]]:
-    """Returns the address and target port of each endpoint in the pods' ranges.
-
-    Unready pods are included, so that a failed probe does not stop an open connection.
-    """
+    """Returns the address and target port of each pod."""
     pods: dict[str, list[tuple[Ip, int]]] = {}
     for each in slices:
-        addresses = (parse_ip(endpoint.addresses[0]) for endpoint in each.endpoints if endpoint.addresses)
-        ips = [ip for ip in addresses if ip is not None and any(ip in f.cluster_cidr for f in families)]
+        ips = _pod_ips(each, families)
         for port in each.ports:
             if 0 < port.port < 1 << 16:
                 pods.setdefault(port.name, []).extend((ip, port.port) for ip in ips)
     return pods
+
+
+def _pod_ips(endpoint_slice: discovery.EndpointSlice, families: Sequence[FamilyRanges]) -> list[Ip]:
+    """Returns the endpoints in the pods' ranges.
+
+    Unready pods are included, so that a failed probe does not stop an open connection.
+    """
+    addresses = (parse_ip(each.addresses[0]) for each in endpoint_slice.endpoints if each.addresses)
+    return [ip for ip in addresses if ip is not None and any(ip in each.cluster_cidr for each in families)]
+
+
+def _at_port(pods: ServicePort, wanted: str) -> ServicePort | None:
+    """Narrows a Service without ports to one port. The result is None if `wanted` is no port's number."""
+    number = int(wanted) if _PORT_NUMBER.fullmatch(wanted) else 0
+    if not 0 < number < 1 << 16:
+        return None
+    pairs = product(pods.destinations, _PROTOCOL_NUMBERS.values())
+    return ServicePort(
+        "", number, frozenset(Destination(pod.ip, protocol, number) for pod, protocol in pairs)
+    )
 
 
 def parse_resource_name(text: str) -> tuple[str, str | None]:
@@ -107,7 +132,10 @@ class _Index:
         self._sizes = Counter[ServiceKey]()
         for key, ports in services.items():
             namespace, name = key
-            size = sum(len(port.destinations) for port in ports)
+            # A grant for one port of a Service without ports has a destination for each protocol.
+            size = sum(
+                len(port.destinations) * (1 if port.number else len(_PROTOCOL_NUMBERS)) for port in ports
+            )
             for pattern in (key, (namespace, ""), ("", name), ("", "")):
                 self._keys.setdefault(pattern, []).append(key)
                 self._sizes[pattern] += size
@@ -121,7 +149,11 @@ class _Index:
         name, wanted_port = parse_resource_name(grant.resource_name)
         for key in self._keys.get((grant.namespace, name), ()):
             for port in self._services[key]:
-                if wanted_port in (None, port.name, str(port.number)):
+                if wanted_port is not None and not port.number:
+                    narrowed = _at_port(port, wanted_port)
+                    if narrowed is not None:
+                        yield key, narrowed
+                elif wanted_port in (None, port.name, str(port.number)):
                     yield key, port
 
 

@@ -31,6 +31,7 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.vpn import destinations, files, routes, table
+from orchestra_agent.network.vpn.route_guard import RouteGuard, RoutePolicy, forget_connections
 from orchestra_agent.node.address import source_address
 from orchestra_agent.settings import AgentSettings
 
@@ -71,6 +72,8 @@ class VpnGateway(Actor):
         self._key: KeyPair | None = None
         # None while the node is not the gateway, or if its configuration is damaged.
         self._config: pb.GatewayConfig | None = None
+        # Set whenever `_config` is. `_guard` gets it once the kernel has the same clients.
+        self._policy: RoutePolicy | None = None
         # Whether the disk lacks the latest change of `_config`.
         self._needs_saving = False
         # Whether the device may have the address and the route of an earlier range of the clients.
@@ -90,6 +93,7 @@ class VpnGateway(Actor):
         self._problem = ""
         self._wake = asyncio.Event()
         self._lock = asyncio.Lock()
+        self._guard = RouteGuard(network.proxy_link, network.catalog, self.wake)
         network.catalog.subscribe(self._service_changed)
 
     @property
@@ -102,6 +106,8 @@ class VpnGateway(Actor):
         try:
             self._set_config(decode_config(files.load_config(self._settings.data_dir)))
             self._keeps_inherited_table = True
+            # That table lets clients through to the proxy, which must therefore keep its restrictions.
+            self._guard.set_policy(self._policy)
         except (OSError, DecodeError, ValueError) as error:
             log.warning("cannot read the VPN's saved configuration: waiting for a master", why=error)
             self.configure(None)
@@ -117,6 +123,7 @@ class VpnGateway(Actor):
         if config is not None and self._config is not None and config.cidr != self._config.cidr:
             self._has_old_range = True
         self._config = config
+        self._policy = None if config is None else RoutePolicy(config)
         self._accesses = None
         self._network.serve_vpn_dns(None if config is None else IPv4Network(config.cidr))
         # A firewall that drops by default already forwards the packets of Services and pods.
@@ -177,7 +184,9 @@ class VpnGateway(Actor):
         """Applies any pending change, and returns the state for the masters."""
         await self._update()
         address = await in_thread(self._own_address)
-        state = pb.GatewayState(problem=self._why_unsuitable() or self._problem, address=address)
+        state = pb.GatewayState(
+            problem=self._why_unsuitable() or self._problem, address=address, supports_routes=True
+        )
         try:
             async with self._lock:
                 state.public_key = (await self._load_key()).public
@@ -225,10 +234,10 @@ class VpnGateway(Actor):
                 if self._has_old_range:
                     await self._stop()
                     self._has_old_range = False
-                if self._config is None or layout is None or self._why_unsuitable():
+                if self._config is None or self._policy is None or layout is None or self._why_unsuitable():
                     await self._stop()
                 else:
-                    await self._serve(self._config, layout)
+                    await self._serve(self._config, self._policy, layout)
             except OSError as error:
                 problem = str(error)
             if problem and problem != self._problem:
@@ -255,9 +264,11 @@ class VpnGateway(Actor):
         self._written = None
         self._peers = []
         await in_thread(devices.remove_vpn, self._names)
+        self._guard.set_policy(None)
 
-    async def _serve(self, config: pb.GatewayConfig, layout: NetworkLayout) -> None:
+    async def _serve(self, config: pb.GatewayConfig, policy: RoutePolicy, layout: NetworkLayout) -> None:
         self._follow_services(layout.families)
+        self._guard.versions = tuple(family.version for family in layout.families)
         now = int(time.time())
         peers = [each for each in config.peers if not 0 < each.expires_seconds <= now]
         accesses = self._resolved(config)
@@ -267,6 +278,8 @@ class VpnGateway(Actor):
             IPv4Network(config.cidr),
             {each.address: table.Client(each.access, each.expires_seconds) for each in peers},
             tuple(each.destinations for each in accesses),
+            self._guard.admitted(policy),
+            self._guard.proxy_ports(),
         )
         try:
             key = await self._load_key()
@@ -277,12 +290,16 @@ class VpnGateway(Actor):
             await in_thread(devices.remove_vpn, self._names)
             raise
         in_device = await in_thread(self._configure_device, key, content, peers)
+        if demoted := self._guard.demoted(policy):
+            await in_thread(forget_connections, set(demoted), self._guard.entry_addresses())
+        self._guard.set_policy(policy)
         self._peers = [
             pb.PeerState(
                 public_key=peer.public_key,
                 last_handshake_seconds=in_device[peer.public_key].handshake_at,
                 services=accesses[peer.access].services,
                 is_over_limit=accesses[peer.access].is_over_limit,
+                has_too_many_routes=self._guard.is_over_limit(peer.address),
             )
             for peer in peers
             # WireGuard ignores a peer that has the device's own key.

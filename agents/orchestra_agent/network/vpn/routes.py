@@ -35,6 +35,9 @@ def sync_routes(content: TableContent, link: int) -> None:
     names = content.names
     # Makes the device's reverse path filter look up a packet's source with the packet's mark.
     devices.ensure_sysctl(f"ipv4/conf/{names.vpn_device}/src_valid_mark", 1)
+    # The proxy of a local cluster listens on a loopback address.
+    needs_loopback = any(each.listening_ip.is_loopback for each in content.proxy_ports)
+    devices.ensure_sysctl(f"ipv4/conf/{names.vpn_device}/route_localnet", int(needs_loopback))
     first, later = VPN_RULE_PRIORITIES
     rules = []
     with Rtnetlink() as kernel:

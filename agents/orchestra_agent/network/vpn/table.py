@@ -7,7 +7,9 @@ address. The node's table for Services does that translation, as for any other c
 
 The map `clients4` gives the number of the client's access, and the set `allowed4` has the destinations of
 each access. nftables has no variables, so the packet's priority carries the number to the second look-up.
-An element of the map times out when its client expires, even if the agent is not running.
+An element of the map times out when its client expires, even if the agent is not running. The
+set `hosts4` has the pods of which an access may use every port. The clients in `proxied4` may also connect to
+the ports in `fronts4`, which lead to this node's proxy.
 
 Source: nft(8).
 """
@@ -16,6 +18,8 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network
 from typing import Final, NamedTuple
 
+from orchestra.base.addresses import host_port
+from orchestra.linux.ip import Ip
 from orchestra.objects.network.wireguard import vpn
 from orchestra_agent.network.addressing.layout import (
     DNS_PORT,
@@ -47,6 +51,15 @@ class Client(NamedTuple):
     expires_seconds: int
 
 
+class ProxyPort(NamedTuple):
+    """A TCP port at which clients reach this node's proxy, and where the proxy listens for it."""
+
+    ip: Ip
+    port: int
+    listening_ip: Ip
+    listening_port: int
+
+
 class TableContent(NamedTuple):
     """Everything that the table depends on, apart from the time."""
 
@@ -58,6 +71,9 @@ class TableContent(NamedTuple):
     # By IPv4 address.
     clients: Mapping[str, Client]
     accesses: tuple[frozenset[Destination], ...]
+    # The addresses of the clients that may connect to `proxy_ports`, in both IP families.
+    proxied: frozenset[str]
+    proxy_ports: frozenset[ProxyPort]
 
 
 def replace_commands(content: TableContent, now_seconds: int) -> Iterator[str]:
@@ -71,18 +87,29 @@ def replace_commands(content: TableContent, now_seconds: int) -> Iterator[str]:
     yield f"flush table {table}"
     for version in _VERSIONS:
         yield f"flush map {table} clients{version}"
-        yield f"flush set {table} allowed{version}"
+        for name in ("allowed", "hosts", "proxied", "fronts"):
+            yield f"flush set {table} {name}{version}"
     for chain, rule in _rules(content):
         yield f"add rule {table} {chain} {rule}"
     for family in content.families:
         version = family.version
+        destinations = [
+            (_priority(access), destination)
+            for access, of_access in enumerate(content.accesses)
+            for destination in of_access
+            if destination.ip.version == version
+        ]
         elements = {
             f"clients{version}": _client_elements(content, version, now_seconds),
             f"allowed{version}": [
-                f"{_priority(access)} . {ip} . {protocol} . {port}"
-                for access, destinations in enumerate(content.accesses)
-                for ip, protocol, port in destinations
-                if ip.version == version
+                f"{access} . {ip} . {protocol} . {port}"
+                for access, (ip, protocol, port) in destinations
+                if port
+            ],
+            f"hosts{version}": [f"{access} . {each.ip}" for access, each in destinations if not each.port],
+            f"proxied{version}": [each for each in content.proxied if (":" in each) == (version == 6)],
+            f"fronts{version}": [
+                f"{each.ip} . {each.port}" for each in content.proxy_ports if each.ip.version == version
             ],
         }
         for name, texts in elements.items():
@@ -110,12 +137,17 @@ def _declarations() -> str:
     sets = "".join(
         f"""
         map clients{version} {{ type ipv{version}_addr : classid; flags timeout; }}
-        set allowed{version} {{ type classid . ipv{version}_addr . inet_proto . inet_service; }}"""
+        set allowed{version} {{ type classid . ipv{version}_addr . inet_proto . inet_service; }}
+        set hosts{version} {{ type classid . ipv{version}_addr; }}
+        set proxied{version} {{ type ipv{version}_addr; }}
+        set fronts{version} {{ type ipv{version}_addr . inet_service; }}"""
         for version in _VERSIONS
     )
     return f"""{sets}
         # After connection tracking (-200), and before the chains of Services (-150 and -100).
         chain {MAIN_CHAIN} {{ type filter hook prerouting priority -160; }}
+        # Before the DNAT of Services and hostPorts (-100), which must not capture the proxy's ports.
+        chain arriving {{ type nat hook prerouting priority -110; }}
         chain to_machine {{ type filter hook input priority -10; }}
         # After the reverse translation of replies (-100), which restores the client's address.
         chain translated {{ type filter hook prerouting priority -90; }}
@@ -124,6 +156,7 @@ def _declarations() -> str:
         chain leaving {{ type nat hook postrouting priority 90; }}
         chain sent {{ type filter hook postrouting priority 110; }}
         chain from_client {{ }}
+        chain to_proxy {{ }}
         chain to_client {{ }}
         chain passed {{ }}
     """
@@ -146,12 +179,19 @@ def _rules(content: TableContent) -> Iterator[tuple[str, str]]:
     yield "from_client", "meta l4proto 17 ct state new reject"
     yield "from_client", "drop"
 
+    # The proxy checks a stream or a WebSocket only once. The agent ends one by deleting its tracking entry.
+    yield "to_proxy", "ct state established goto passed"
+    yield "to_proxy", "tcp flags & (syn | ack) == syn goto passed"
+    yield "to_proxy", "ct state new meta l4proto 6 reject with tcp reset"
+    yield "to_proxy", "drop"
+
     yield "to_client", f"{_ICMP_ERROR} goto passed"
     # The refusals of this machine.
     yield "to_client", "meta iif 0 tcp flags & rst == rst goto passed"
     yield "to_client", "drop"
 
-    # A client reaches this machine only by DNAT: to the DNS server, or to an endpoint of a permitted Service.
+    # Apart from the proxy, a client reaches this machine only by DNAT: to the DNS server, or to an endpoint
+    # of a permitted Service.
     yield "to_machine", f"iifname {device} meta l4proto != {{ 1, 58 }} ct status & dnat == 0 drop"
 
 
@@ -174,6 +214,9 @@ def _family_rules(content: TableContent, family: FamilyRanges, device: str) -> I
     from_destination = f"meta priority . {ip} saddr . meta l4proto . th sport {allowed}"
     yield "from_client", f"{WITH_PORTS} {to_destination} goto passed"
     yield "to_client", f"{WITH_PORTS} {reply} {from_destination} goto passed"
+    yield "from_client", f"{WITH_PORTS} meta priority . {ip} daddr @hosts{version} goto passed"
+    yield "to_client", f"{WITH_PORTS} {reply} meta priority . {ip} saddr @hosts{version} goto passed"
+    yield from _proxy_rules(content, version, device)
     if family is content.families[0]:
         dns = "meta l4proto { 6, 17 }"
         yield "from_client", f"{ip} daddr {gateway} {dns} th dport {DNS_PORT} goto passed"
@@ -185,3 +228,18 @@ def _family_rules(content: TableContent, family: FamilyRanges, device: str) -> I
     to_remote_pod = f'{ip} daddr {family.cluster_cidr} oifname != "{POD_DEVICE_PREFIX}*"'
     source = vpn.source_address(family.node_cidr)
     yield "leaving", f"iifname {device} {to_remote_pod} snat {ip} to {source} fully-random"
+
+
+def _proxy_rules(content: TableContent, version: int, device: str) -> Iterator[tuple[str, str]]:
+    ip = family_keyword(version)
+    proxied = f"@proxied{version}"
+    to_front = f"{ip} daddr . tcp dport @fronts{version}"
+    yield "from_client", f"{ip} saddr {proxied} {to_front} goto to_proxy"
+    from_front = f"{ip} saddr . tcp sport @fronts{version}"
+    yield "to_client", f"ct direction reply {ip} daddr {proxied} {from_front} goto passed"
+    # A translation to the same address and port does not count as DNAT.
+    yield "to_machine", f"iifname {device} {to_front} accept"
+    for each in content.proxy_ports:
+        if each.ip.version == version:
+            match = f"iifname {device} {ip} daddr {each.ip} tcp dport {each.port} {ip} saddr {proxied}"
+            yield "arriving", f"{match} dnat {ip} to {host_port(str(each.listening_ip), each.listening_port)}"

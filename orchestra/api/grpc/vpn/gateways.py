@@ -111,6 +111,20 @@ def choose_cidr(wanted: str, cluster: Sequence[IpNetwork], nodes: Sequence[core.
     return str(cidr)
 
 
+def routes_problem(node: str, state: pb.GatewayState, proxy_nodes: Sequence[str]) -> str:
+    """Returns why the clients of a working gateway reach no Ingresses and Gateway routes, or ""."""
+    if state.problem or (state.supports_routes and node in proxy_nodes):
+        return ""
+    if not state.supports_routes:
+        why = f"the agent of the gateway node {node} is too old for that: upgrade it"
+    else:
+        why = (
+            f"the gateway node {node} does not run the proxy: label it and every other node that should with "
+            f"{names.PROXY_LABEL}=true, or choose another with `orchestra vpn gateway --node`"
+        )
+    return f"clients reach no Ingresses and Gateway routes, because {why}"
+
+
 def gateway_status(
     gateway: pb.Gateway,
     node: core.Node,
@@ -137,7 +151,8 @@ def gateway_status(
     if host and not gateway.endpoint:
         status.gateway.endpoint = join_endpoint(host, vpn.VPN_PORT)
     # The pods' ranges are needed for headless Services.
-    status.routes.extend(str(each) for each in (ip_network(dns_server), *service_cidrs, *ranges.pods))
+    own = (ip_network(vpn.gateway_address(cidr, version)) for version in versions)
+    status.routes.extend(str(each) for each in (*own, *service_cidrs, *ranges.pods))
     status.source_cidrs.extend(str(vpn.client_range(cidr, version)) for version in versions)
     status.source_cidrs.extend(
         str(ip_network(vpn.source_address(ip_network(each, strict=False)))) for each in node.spec.podCIDRs

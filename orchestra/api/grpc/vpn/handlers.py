@@ -16,6 +16,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.vpn import gateways
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import ApiError, BadRequest, NotFound, PreconditionFailed
+from orchestra.control.edge.proxies import proxy_nodes
 from orchestra.objects import names
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
@@ -238,7 +239,10 @@ class VpnHandlers:
             node = core.Node()
         ranges = ranges_of(await self._objects.get(SERVICE_CIDR, "", KUBERNETES))
         services = service_networks((await self._objects.list(SERVICE_CIDR)).items)
-        return gateways.gateway_status(gateway, node, state, ranges, services)
+        status = gateways.gateway_status(gateway, node, state, ranges, services)
+        with_proxy = proxy_nodes((await self._objects.list(NODE)).items)
+        status.routes_problem = gateways.routes_problem(gateway.node, state, with_proxy)
+        return status
 
     def _client_status(
         self, client: pb.Client, gateway: pb.GatewayStatus, state: pb.GatewayState
@@ -254,6 +258,8 @@ class VpnHandlers:
             )
         if not problem and peer is not None and peer.is_over_limit:
             problem = "it reaches nothing, because the roles of its owner name too many Services"
+        if not problem and peer is not None and peer.has_too_many_routes:
+            problem = "it reaches no Ingress or Gateway route, because the roles of its owner cover too many"
         cidr = IPv4Network(gateway.gateway.cidr)
         versions = sorted({ip_network(each).version for each in gateway.routes})
         addresses = [str(vpn.client_address(cidr, client.address, version)) for version in versions]

@@ -13,6 +13,7 @@ cluster without policies, a pod is held only if that informer has not reached it
 import asyncio
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
+from ipaddress import IPv4Network
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
@@ -75,6 +76,10 @@ class PolicyFeed:
         # The held pods, by uid. The value is what the node is shown meanwhile: the pod as it was before its
         # labels changed, or None if the pod is new there.
         self._held: dict[str, core.Pod | None] = {}
+        # The VPN's gateway and the clients' range, or None while there are no clients.
+        self._vpn: tuple[str, IPv4Network] | None = None
+        # What `with_vpn_rules` has last got: the clients' source ranges, and the labels of kube-system.
+        self._vpn_inputs: tuple[list[str], dict[str, str]] = ([], {})
         self._task: asyncio.Task[None] | None = None
         self._sweep: asyncio.TimerHandle | None = None
 
@@ -114,6 +119,32 @@ class PolicyFeed:
         Returns None if the address is unknown, or if the cluster has no policies.
         """
         return self._model.endpoint_at(address) if self._model is not None else None
+
+    def set_vpn(self, vpn: tuple[str, IPv4Network] | None) -> None:
+        """Sets the VPN's gateway node and the clients' range. None means that there is no client."""
+        if vpn != self._vpn:
+            self._vpn = vpn
+            self._follow_vpn()
+
+    def _follow_vpn(self) -> None:
+        """Recompiles the policies that select the VPN's clients, if their inputs have changed."""
+        inputs: tuple[list[str], dict[str, str]] = ([], {})
+        if self._vpn is not None:
+            from orchestra.objects.network.wireguard.vpn import source_cidrs
+
+            name, cidr = self._vpn
+            node = self._nodes.get("", name) or core.Node()
+            system = self._namespaces.get("", "kube-system") or core.Namespace()
+            inputs = source_cidrs(cidr, node.spec.podCIDRs), dict(system.metadata.labels)
+        if inputs == self._vpn_inputs:
+            return
+        self._vpn_inputs = inputs
+        if self._model is not None:
+            from orchestra.objects.traffic.vpn_access import mentions_vpn
+
+            affected = filter(mentions_vpn, self._policies.list())
+            self._changed_policies.update(dict.fromkeys(map(key_of, affected)))
+            self._wake()
 
     def visible_state(self, pod: core.Pod) -> core.Pod | None:
         """Returns the newest state of a pod that its node may see, or None if the node may not see it yet."""
@@ -261,11 +292,14 @@ class PolicyFeed:
     async def _apply(self, model: "NodePolicyTracker", pods: dict[Key, core.Pod | None]) -> None:
         from orchestra.objects.traffic.api_access import api_servers, with_api_rules
         from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
+        from orchestra.objects.traffic.vpn_access import with_vpn_rules
 
+        self._follow_vpn()
+        vpn_inputs = self._vpn_inputs
         masters = api_servers(self._endpoints.get(*KUBERNETES_SERVICE_KEY))
 
         def compile_one(policy: networking.NetworkPolicy) -> CompiledPolicy:
-            return compile_policy(with_api_rules(policy, masters))
+            return compile_policy(with_vpn_rules(with_api_rules(policy, masters), *vpn_inputs))
 
         policies, self._changed_policies = self._changed_policies, {}
         namespaces, self._changed_namespaces = self._changed_namespaces, {}

@@ -7,6 +7,8 @@ The configuration is not part of a session's initial snapshot. An agent keeps th
 sessions, until it is sent another one or a removal. So a new leader can take its time to compute it.
 """
 
+from collections.abc import Callable
+from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
@@ -24,16 +26,24 @@ _KEY: Final = "vpn"
 
 
 class VpnFeed:
-    """Keeps the gateway's agent up to date, and tells a former gateway to stop."""
+    """Keeps the gateway's agent up to date, and tells a former gateway to stop.
 
-    def __init__(self, sessions: SessionTable) -> None:
+    `set_sources` gets the gateway's node and the clients' range for NetworkPolicies, or None without clients.
+    """
+
+    def __init__(
+        self, sessions: SessionTable, set_sources: Callable[[tuple[str, IPv4Network] | None], None]
+    ) -> None:
         self._sessions = sessions
+        self._set_sources = set_sources
         # The gateway's node and its encoded GatewayConfig. Both are empty while there are no clients. It is
         # None until this leader has read the store.
         self._current: tuple[str, bytes] | None = None
 
     async def run(self, credentials: "CredentialCache", authorizer: "CachingAuthorizer") -> None:
         """Follows the VPN's clients and the roles of their owners, until it is cancelled."""
+        # This cannot wait: an agent that gets its policies without the clients cuts their open connections.
+        self._update_sources(credentials)
         await credentials.wait_until_current()
         while VPN_GATEWAY_ID not in credentials.by_id:
             self.publish("", b"")
@@ -41,7 +51,21 @@ class VpnFeed:
         await import_in_thread("orchestra.control.agents.feeds.vpn_config")
         from orchestra.control.agents.feeds.vpn_config import ConfigWatcher
 
-        await ConfigWatcher(credentials, authorizer, self.publish).run()
+        def publish(node: str, config: bytes) -> None:
+            self._update_sources(credentials)
+            self.publish(node, config)
+
+        await ConfigWatcher(credentials, authorizer, publish).run()
+
+    def _update_sources(self, credentials: "CredentialCache") -> None:
+        stored = credentials.by_id.get(VPN_GATEWAY_ID)
+        if stored is None or not any(each.type == each.VPN_CLIENT for each in credentials.by_id.values()):
+            self._set_sources(None)
+            return
+        from orchestra.pb.vpn_v1_pb2 import Gateway
+
+        gateway = Gateway.FromString(stored.vpn)
+        self._set_sources((gateway.node, IPv4Network(gateway.cidr)))
 
     def publish(self, node: str, config: bytes) -> None:
         """Sets the gateway's node and its encoded GatewayConfig, and sends them if they have changed."""

@@ -135,7 +135,9 @@ class ConfigWatcher:
             await yield_if_due()
             grants = _grants_of(client, by_subject)
             evaluated.append((client, distinct.setdefault(grants, grants)))
-        self._publish(gateway.node, build_config(gateway.cidr, evaluated).SerializeToString())
+        config = build_config(gateway.cidr, evaluated)
+        config.endpoint_host = gateway.endpoint.rpartition(":")[0]
+        self._publish(gateway.node, config.SerializeToString())
 
     async def _grants_by_subject(self, subjects: Collection[str]) -> dict[str, set[ServiceGrant]]:
         """Returns the grants of these users and groups. It reads each binding and each role only once."""

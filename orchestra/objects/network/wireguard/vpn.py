@@ -4,7 +4,8 @@ One node is the VPN's gateway. Each client has an address in the VPN's IPv4 rang
 belongs to the gateway. In a cluster with IPv6, each also has the address at the same offset in IPV6_CIDR.
 """
 
-from ipaddress import IPv4Address, IPv4Network, IPv6Network
+from collections.abc import Iterable
+from ipaddress import IPv4Address, IPv4Network, IPv6Network, ip_network
 from typing import Final
 
 from orchestra.objects.network.ranges import Address, Network
@@ -40,3 +41,10 @@ def source_address(pod_cidr: Network) -> Address:
     it, so a NetworkPolicy that admits those does not admit the clients.
     """
     return pod_cidr.network_address
+
+
+def source_cidrs(cidr: IPv4Network, gateway_pod_cidrs: Iterable[str]) -> list[str]:
+    """Returns the ranges that pods see as the source of the clients' connections."""
+    pod_cidrs = [ip_network(each, strict=False) for each in gateway_pod_cidrs]
+    own = [client_range(cidr, each.version) for each in pod_cidrs]
+    return [str(each) for each in (*own, *(ip_network(source_address(each)) for each in pod_cidrs))]

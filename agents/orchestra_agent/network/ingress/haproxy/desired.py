@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.proxy_link import VpnRestrictions
 
 # (the front's name, the host name, whether a `*` in the host name matches only one DNS label)
 HostKey = tuple[str, str, bool]
@@ -62,6 +63,8 @@ class DesiredConfig:
     # The ports of Services that scale to zero. While such a port has no endpoints, HAProxy passes its
     # requests to the agent, which holds them.
     scale_to_zero_ports: frozenset[ServicePort] = frozenset()
+    # Set on the VPN's gateway.
+    vpn: VpnRestrictions | None = None
 
 
 @dataclass(frozen=True)

@@ -33,6 +33,7 @@ from orchestra_agent.network.ingress.haproxy.desired import (
     ServicePort,
 )
 from orchestra_agent.network.ingress.haproxy.endpoint_tables import TableCache, shared_entries, table_name
+from orchestra_agent.network.ingress.haproxy.frontends import vpn
 from orchestra_agent.network.ingress.haproxy.hosts import (
     ALL_NAMES,
     EXACT,
@@ -96,6 +97,8 @@ class Frontend(NamedTuple):
     listener_levels: str = ""
     # Whether any route, of any front, has an access log. See `request_log/directives.py`.
     has_access_log: bool = False
+    # See `frontends/vpn.py`.
+    vpn_ranges: str = ""
 
     def terminator_options(self) -> dict[str, str]:
         """Returns the options of each terminator, by its name."""
@@ -171,6 +174,8 @@ class ProxyPlanner:
         """
         plan = ProxyPlan()
         backends = self._add_hosts(desired, rejected, plan)
+        if desired.vpn is not None:
+            plan.entries |= vpn.map_entries(desired.vpn, self._hosts)
         # The backends for errors, redirects to HTTPS and fixed responses exist even while no rule uses them,
         # so that adding the first such rule needs no reload. Their lines need no validation as snippets.
         for backend in permanent_backends(listener.front for listener in desired.listeners.values()):
@@ -299,6 +304,7 @@ class ProxyPlanner:
                 options=front.options.SerializeToString(deterministic=True).hex(),
                 has_access_log=any(is_logged(each, front.options.access_log) for each in log_switches),
                 is_tcp=front.tcp,
+                vpn_ranges=" ".join(desired.vpn.ranges) if desired.vpn else "",
                 port_options=port_options,
                 terminators="\n".join(terminator + options for terminator, options in terminators),
                 name_levels=" ".join(map(str, dispatching.name_levels)),

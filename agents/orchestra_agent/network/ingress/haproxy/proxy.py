@@ -98,6 +98,7 @@ class HAProxyController:
             hosts=dict(desired.hosts),
             certificates=dict(desired.certificates),
             endpoints=dict(desired.endpoints),
+            vpn=desired.vpn,
             sources=desired.sources,
             cluster_ranges=desired.cluster_ranges,
             scale_to_zero_ports=desired.scale_to_zero_ports,

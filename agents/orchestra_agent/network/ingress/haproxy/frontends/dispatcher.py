@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.ingress.haproxy.frontends import vpn
 from orchestra_agent.network.ingress.haproxy.hosts import ALL_NAMES, WEIGHT_RANGE, level_mark, name_at_level
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.spec import (
@@ -57,9 +58,9 @@ def _bind(front: str, frontend: Frontend, options: routes.ProxyOptions, terminat
     )
 
 
-def tcp_frontend(front: str, listener: list[str]) -> str:
+def tcp_frontend(front: str, frontend: Frontend, listener: list[str]) -> str:
     """Returns the only section of a front without HTTP. `listener` has its public `bind` lines."""
-    routing = _routing(front, DISPATCHED, levels="")
+    routing = _routing(front, frontend, DISPATCHED, levels="")
     return f"frontend {front}\n" + section([*_TCP_FRONTEND, *listener, *routing])
 
 
@@ -76,7 +77,7 @@ def dispatcher_sections(
             # The conditions wait until the client's first message has arrived whole.
             "tcp-request content reject unless { req.len gt 0 }",
             "tcp-request content set-var(txn.name) req.ssl_sni,rtrim(.),lower if { req.ssl_sni -m found }",
-            *_routing(front, DISPATCHED, frontend.name_levels),
+            *_routing(front, frontend, DISPATCHED, frontend.name_levels),
             f"default_backend {terminator_backend(front, DEFAULT)}",
         ]
     )
@@ -94,7 +95,7 @@ def dispatcher_sections(
                 f"timeout client {timeout_ms}",
                 _bind(front, frontend, options, STREAMS),
                 "tcp-request content set-var(txn.name) ssl_fc_sni,rtrim(.),lower",
-                *_routing(front, DECRYPTED, frontend.name_levels),
+                *_routing(front, frontend, DECRYPTED, frontend.name_levels),
             ]
         )
 
@@ -107,11 +108,12 @@ def _lookups(variable: str, name: str, mark: str, levels: str) -> Iterator[str]:
         yield f"set-var({variable}) {key},map(routes.map) if !{{ var({variable}) -m found }}{condition}"
 
 
-def _routing(front: str, mark: str, levels: str) -> list[str]:
+def _routing(front: str, frontend: Frontend, mark: str, levels: str) -> list[str]:
     """Returns the rules of a TCP frontend that choose the backend for the server name in txn.name."""
     weighted = "if { var(txn.to) -m beg /w }"
     actions = [
         *_lookups("txn.to", "var(txn.name)", f"{front}.{mark}", levels or str(ALL_NAMES)),
+        *vpn.stream_actions(frontend.vpn_ranges, front, [*map(int, levels.split())] or [ALL_NAMES]),
         # See the weighted choice in `sections.py`.
         f"set-var(txn.random) rand({WEIGHT_RANGE}),add({WEIGHT_RANGE}) {weighted}",
         f"set-var(txn.to) var(txn.to),concat(:,txn.random),map_beg(routes.map) {weighted}",

@@ -28,7 +28,7 @@ from orchestra_agent.network.ingress.haproxy.backends import (
     RELEASED,
     RELEASED_STREAMS,
 )
-from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool
+from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool, vpn
 from orchestra_agent.network.ingress.haproxy.frontends.request_syntax import (
     classifying_rules,
     relaxed_parsing,
@@ -97,7 +97,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
     logging = log_directives(options.access_log, client, state.has_access_log)
     for front, frontend in state.frontends.items():
         if frontend.is_tcp:
-            yield dispatcher.tcp_frontend(front, public_listener(frontend, options))
+            yield dispatcher.tcp_frontend(front, frontend, public_listener(frontend, options))
             continue
         if frontend.terminators:
             yield from dispatcher.dispatcher_sections(
@@ -111,7 +111,8 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
             [*listener, *handover.socket_lines(front, frontend), local_bind(front), *_settings(options)]
         )
         preparation = _preparation(frontend, options, relaxing_rules(version) if is_lenient else [])
-        yield section([*forwarded.session_rules(options), *logging.settings, *preparation.first])
+        yield section([*forwarded.session_rules(options), *vpn.request_rules(frontend.vpn_ranges)])
+        yield section([*logging.settings, *preparation.first])
         if SESSION_COOKIE_HIDING in state.resources:
             from orchestra_agent.network.ingress.haproxy.frontends.session_cookie import HIDING_RULES
 
@@ -120,6 +121,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         chains = "".join(lines for level in steps[front].values() for lines in level)
         slow_path = preparation.slow_path + request_id_assignments(chains)
         yield from _routing(front, frontend, steps[front], slow_path, logging)
+        yield section(vpn.backend_rules(frontend.vpn_ranges, front))
         if forwarded.is_behind_proxy(options):
             yield section(handover.other_scheme_rules(frontend, state))
         if buffers_requests:
@@ -137,7 +139,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
 def public_listener(frontend: Frontend, options: routes.ProxyOptions, bind_options: str = "") -> list[str]:
     """Returns the lines with which a frontend accepts a front's connections from clients."""
     binds = [f"bind {each}{_bind_options(each)}{bind_options}" for each in frontend.addresses.split()]
-    return [*binds, *forwarded.connection_rules(options)]
+    return [*binds, *vpn.connection_rules(frontend.vpn_ranges, options), *forwarded.connection_rules(options)]
 
 
 def _settings(options: routes.ProxyOptions) -> list[str]:

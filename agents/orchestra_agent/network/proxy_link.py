@@ -1,0 +1,76 @@
+"""Connects the VPN's gateway to the proxy and the DNS server of its node. Each of the three starts on demand.
+
+The gateway says which routes each client may use, and the proxy confirms what it enforces. The gateway lets a
+client through to the proxy only after that confirmation.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from orchestra.pb import routes_v1_pb2 as routes
+
+# These three are as in `ingress/haproxy/desired.py`.
+HostKey = tuple[str, str, bool]
+ServicePort = tuple[str, str, int]
+Address = tuple[str, int]
+# A route as KIND/NAMESPACE/NAME, and a request's Service, or None if the proxy responds itself.
+Target = tuple[str, ServicePort | None]
+# Stands in place of the id of an access that covers all Services.
+UNRESTRICTED: Final = "all"
+
+
+class PermittedRoutes(NamedTuple):
+    """What the clients with one access may use."""
+
+    targets: frozenset[Target] = frozenset()
+    # The hosts whose connections are forwarded whole.
+    streams: frozenset[HostKey] = frozenset()
+
+
+class VpnRestrictions(NamedTuple):
+    """What the proxy enforces. An address in `ranges` that is no client gets nothing."""
+
+    ranges: tuple[str, ...]
+    # The id of each client's access, by each of the client's addresses.
+    clients: Mapping[str, str]
+    # By the id of the access. UNRESTRICTED has no entry.
+    permitted: Mapping[str, PermittedRoutes]
+
+
+class ServedByProxy(NamedTuple):
+    """The configuration of the running proxy. Both fields are empty if none runs."""
+
+    restrictions: VpnRestrictions | None
+    # The addresses on which each front listens, by its name.
+    listening: Mapping[str, tuple[Address, ...]]
+
+
+class NodeRoutes(Protocol):
+    """The routes that the node has."""
+
+    fronts: "dict[str, routes.Front]"
+    hosts: "dict[HostKey, routes.Host]"
+    # Increases with each change.
+    revision: int
+
+
+class ProxyLink:
+    """On a node that is no gateway, the callbacks keep their defaults, which do nothing."""
+
+    def __init__(self) -> None:
+        # The proxy's manager sets these two. `reconfigure` makes it call `restrictions` again.
+        self.routes: NodeRoutes | None = None
+        self.reconfigure: Callable[[], None] = lambda: None
+        # None while that is unknown, because the agent has restarted and no master has sent the routes yet.
+        self.served: ServedByProxy | None = None
+        # The gateway sets these three. See `vpn/route_guard.py`.
+        self.restrictions: Callable[[], VpnRestrictions | None] = lambda: None
+        self.resolve: Callable[[str, str], list[bytes] | None] = lambda name, client: None
+        self.served_changed: Callable[[], None] = lambda: None
+
+    def confirm(self, served: ServedByProxy) -> None:
+        """Records what the proxy serves now."""
+        if served != self.served:
+            self.served = served
+            self.served_changed()
