@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.exposure.clients import Clients
 from orchestra_agent.network.exposure.state import ExposureView
+from orchestra_agent.network.proxy_link import VpnRestrictions
 
 # (the front's name, the host name, whether a `*` in the host name matches only one DNS label)
 HostKey = tuple[str, str, bool]
@@ -67,6 +68,8 @@ class DesiredConfig:
     # Which routes are private on this node, and who may use them.
     exposure: ExposureView = field(default_factory=ExposureView)
     clients: Clients = field(default_factory=Clients)
+    # Set on the VPN's gateway.
+    vpn: VpnRestrictions | None = None
 
 
 @dataclass(frozen=True)

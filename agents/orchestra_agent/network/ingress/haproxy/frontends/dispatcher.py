@@ -10,6 +10,7 @@ from typing import Final
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN
 from orchestra_agent.network.ingress.haproxy.frontends.forwarded import private_client_acl
+from orchestra_agent.network.ingress.haproxy.frontends import vpn
 from orchestra_agent.network.ingress.haproxy.hosts import ALL_NAMES, WEIGHT_RANGE, level_mark, name_at_level
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.spec import (
@@ -114,6 +115,7 @@ def _routing(front: str, frontend: Frontend, mark: str, levels: str) -> list[str
     weighted = "if { var(txn.to) -m beg /w }"
     actions = [
         *_lookups("txn.to", "var(txn.name)", f"{front}.{mark}", levels or str(ALL_NAMES)),
+        *vpn.stream_actions(frontend.vpn_ranges, front, [*map(int, levels.split())] or [ALL_NAMES]),
         # See the weighted choice in `sections.py`.
         f"set-var(txn.random) rand({WEIGHT_RANGE}),add({WEIGHT_RANGE}) {weighted}",
         f"set-var(txn.to) var(txn.to),concat(:,txn.random),map_beg(routes.map) {weighted}",

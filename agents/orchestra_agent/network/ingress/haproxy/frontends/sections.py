@@ -29,7 +29,7 @@ from orchestra_agent.network.ingress.haproxy.backends import (
     RELEASED_STREAMS,
 )
 from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN
-from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool
+from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool, vpn
 from orchestra_agent.network.ingress.haproxy.frontends.request_syntax import (
     classifying_rules,
     relaxed_parsing,
@@ -112,7 +112,8 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
             [*listener, *handover.socket_lines(front, frontend), local_bind(front), *_settings(options)]
         )
         preparation = _preparation(frontend, options, relaxing_rules(version) if is_lenient else [])
-        yield section([*forwarded.session_rules(options), *logging.settings, *preparation.first])
+        yield section([*forwarded.session_rules(options), *vpn.request_rules(frontend.vpn_ranges)])
+        yield section([*logging.settings, *preparation.first])
         if SESSION_COOKIE_HIDING in state.resources:
             from orchestra_agent.network.ingress.haproxy.frontends.session_cookie import HIDING_RULES
 
@@ -124,6 +125,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         # A subrequest has its client's address, but a public route may ask a private one to admit that client.
         refusal = f"use_backend {NOT_FOUND.key} if {IS_FORBIDDEN} !{{ so_name -m str {LOCAL_BIND} }}"
         yield section([*forwarded.private_client_acl(frontend), refusal])
+        yield section(vpn.backend_rules(frontend.vpn_ranges, front))
         if forwarded.is_behind_proxy(options):
             yield section(handover.other_scheme_rules(frontend, state))
         if buffers_requests:
@@ -141,7 +143,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
 def public_listener(frontend: Frontend, options: routes.ProxyOptions, bind_options: str = "") -> list[str]:
     """Returns the lines with which a frontend accepts a front's connections from clients."""
     binds = [f"bind {each}{_bind_options(each)}{bind_options}" for each in frontend.addresses.split()]
-    return [*binds, *forwarded.connection_rules(options)]
+    return [*binds, *vpn.connection_rules(frontend.vpn_ranges, options), *forwarded.connection_rules(options)]
 
 
 def _settings(options: routes.ProxyOptions) -> list[str]:
