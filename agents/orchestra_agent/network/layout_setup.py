@@ -110,6 +110,9 @@ class LayoutSetup:
         if overlap := await in_thread(prerequisites.check_overlap, layout):
             return overlap
         await in_thread(devices.make_gateway, layout)
+        if not netns.pod_network.is_rootless:
+            # After a reboot, a port that the firewall denies must not be open even for a moment.
+            await self._firewall.apply_incoming_rules(layout)
         await self._configure_services(layout, sync=True)
         if self._rules.error or netns.pod_network.is_rootless:
             return self._rules.error
@@ -125,6 +128,7 @@ class LayoutSetup:
         encrypted = self._mesh.encrypted_nodes()
         plain_nodes = (node for node in self._topology.nodes.values() if node.name not in encrypted)
         node_addresses = [ip for ip in map(address_of, plain_nodes) if ip is not None]
+        self._firewall.set_nodes(node_addresses)
         self._servers.set_nodes(self._topology.nodes)
         await self._servers.configure(layout, self._topology.cluster)
         await self._rules.set_layout(layout, node_addresses)

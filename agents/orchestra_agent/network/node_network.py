@@ -98,7 +98,9 @@ class NodeNetwork:
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
-        self.firewall = FirewallMonitor(self.pods, self._report_condition)
+        self.firewall = FirewallMonitor(
+            self.pods, self._report_condition, lambda event: listener.record_event(None, event)
+        )
         self.policies = self.pods.policies
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event

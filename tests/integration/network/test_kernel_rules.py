@@ -439,7 +439,7 @@ def test_a_pod_is_refused_where_no_service_is(node, kind, family, address):
 async def wall(node):
     """The node's watch over the machine's firewall, running."""
     links = PodLinks()
-    links.layout, watch = LAYOUT, firewall.FirewallMonitor(links, lambda: None)
+    links.layout, watch = LAYOUT, firewall.FirewallMonitor(links, lambda: None, lambda event: None)
     await links.rules.set_layout(LAYOUT)
     await links.rules.sync()
     tasks = [asyncio.create_task(each) for each in (links.rules.run(), watch.run(asyncio.Lock()))]

@@ -34,6 +34,8 @@ POD_INTERFACE: Final = "eth0"
 HOST_NAMESPACE_NUMBER: Final = 0
 # The prefix of the names of the chains that agents add to iptables.
 IPTABLES_CHAIN_PREFIX: Final = "ORCHESTRA-"
+# A machine may have rules in both at once.
+IPTABLES_BACKENDS: Final = ("nft", "legacy")
 DNS_PORT: Final = 53
 # The address of Docker's embedded DNS server, which the configuration files of many containers name. Pods
 # with Docker options reach the node's DNS server there.
@@ -112,6 +114,10 @@ class KernelNames:
 
     def pod_device(self, number: int) -> str:
         return f"{self.pod_device_prefix}{number:03x}"
+
+    def incoming_table(self, backend: str) -> str:
+        """Returns the name of the nftables table with the rules of an iptables backend's chain INPUT."""
+        return f"orchestra-incoming-{self._id}-{backend}"
 
     def iptables_chain(self, hook: str) -> str:
         """Returns the name of the node's iptables chain for a built-in chain, such as FORWARD."""

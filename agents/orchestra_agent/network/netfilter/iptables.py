@@ -3,7 +3,9 @@
 Docker and ufw set up such firewalls. No rule in the agent's own nftables table can accept a packet that
 another table drops. So each built-in iptables chain that drops by default gets a jump to a chain of the
 agent. The jump is placed just before the default drop, which is the chain's policy or a rule that drops
-everything. Packets that the administrator's rules drop explicitly therefore stay dropped.
+everything. If that rule is in another chain, the jump comes before that whole chain. In ufw's INPUT it thus
+comes before the administrator's rules, so that a rule such as `ufw deny 7070` does not cut pods off from a
+Service. `incoming_table.py` applies those rules to the ports that the agent opens, and to DNATed ones.
 
 Several nodes may run on one machine, as in a local test cluster, so each has its own chains.
 
@@ -12,6 +14,7 @@ OSError.
 """
 
 import ctypes
+import hashlib
 import os
 import re
 import socket
@@ -26,12 +29,14 @@ from typing import Final
 
 from orchestra.linux.ip import IpNetwork
 from orchestra_agent.network.addressing.layout import (
+    IPTABLES_BACKENDS,
     IPTABLES_CHAIN_PREFIX,
     FamilyRanges,
     KernelNames,
     NetworkLayout,
 )
 from orchestra_agent.network.netfilter import nftables
+from orchestra_agent.network.netfilter.base_rules import family_keyword
 
 # The built-in chains of the filter table. Each is named after the netfilter hook at which it runs.
 _HOOKS: Final = ("INPUT", "FORWARD", "OUTPUT")
@@ -40,13 +45,13 @@ _LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # The socket options that read a table of iptables-legacy.
 _IPT_SO_GET_INFO = 64
 _IPT_SO_GET_ENTRIES = 65
-# The fields of struct ipt_getinfo that are needed: the offset of the last entry of each of the three
-# built-in chains, and the size of all entries. That last entry holds the chain's policy.
-_IPT_GETINFO: Final = struct.Struct("60x3I8xI")
+# struct ipt_getinfo, which ends with the size of all entries.
+_IPT_GETINFO: Final = struct.Struct("80xI")
 # The header of struct ipt_get_entries: the table's name and the size of the entries, which follow it.
 _IPT_GET_ENTRIES: Final = struct.Struct("32sI0Q")
-# The offset of the 4-byte verdict within such a last entry, by IP version.
-_VERDICT_OFFSET: Final = {4: 144, 6: 200}
+# struct ipt_entry and ip6t_entry, of which only the entry's size is read. Both end with the counters.
+_IPT_ENTRY: Final = {4: struct.Struct("90xH20x"), 6: struct.Struct("142xH24x")}
+_COUNTERS_BYTES: Final = 16
 
 
 def accept_pod_traffic(
@@ -60,7 +65,7 @@ def accept_pod_traffic(
     """
     changed = []
     for family in layout.families:
-        for program in _programs(family.version):
+        for program in programs(family.version).values():
             commands = partial(
                 accept_commands,
                 layout.names,
@@ -75,9 +80,13 @@ def accept_pod_traffic(
 
 
 def remove_rules(names: KernelNames) -> None:
-    """Removes a node's chains from iptables, and the jumps to them."""
+    """Removes a node's chains from iptables, the jumps to them, and its copies of the chain INPUT."""
     for version in (4, 6):
-        for program in _programs(version):
+        for table in map(names.incoming_table, IPTABLES_BACKENDS):
+            if nftables.has_table(version, table):
+                nftables.commit([f"delete table {family_keyword(version)} {table}"])
+    for version in (4, 6):
+        for program in programs(version).values():
             _apply(program, partial(removal_commands, names))
 
 
@@ -205,22 +214,36 @@ def _unconditional_target(rule: str) -> str:
     return match[1] if match else ""
 
 
-def _programs(version: int) -> list[str]:
-    """Returns the paths of iptables-nft and iptables-legacy, each only if it has a filter table."""
+def programs(version: int) -> dict[str, str]:
+    """Returns the path of the iptables program of each backend that has a filter table."""
     name = "iptables" if version == 4 else "ip6tables"
     has_table = {"nft": nftables.has_table(version, "filter"), "legacy": has_legacy_table(version)}
-    paths = []
-    for variant, is_used in has_table.items():
+    paths: dict[str, str] = {}
+    for backend, is_used in has_table.items():
         if is_used:
-            path = nftables.find_program(f"{name}-{variant}") or nftables.find_program(name)
-            if path and path not in paths:
-                paths.append(path)
+            path = nftables.find_program(f"{name}-{backend}") or nftables.find_program(name)
+            if path and path not in paths.values():
+                paths[backend] = path
     return paths
+
+
+def is_in_use(names: KernelNames) -> bool:
+    """Whether iptables has a filter table, or the node still has a copy of such a table's chain INPUT."""
+    tables = ("filter", *map(names.incoming_table, IPTABLES_BACKENDS))
+    return any(
+        has_legacy_table(version) or any(nftables.has_table(version, table) for table in tables)
+        for version in (4, 6)
+    )
+
+
+def list_rules(program: str) -> list[str]:
+    """Returns the lines of `iptables -S`."""
+    return _run([program, "-w", "-S"]).splitlines()
 
 
 def _apply(program: str, compute_commands: Callable[[Sequence[str]], list[str]]) -> bool:
     """Lists the rules, and runs the commands computed from them. Returns whether there were any commands."""
-    if commands := compute_commands(_run([program, "-w", "-S"]).splitlines()):
+    if commands := compute_commands(list_rules(program)):
         _run([f"{program}-restore", "-w", "--noflush"], "\n".join(["*filter", *commands, "COMMIT", ""]))
     return bool(commands)
 
@@ -248,7 +271,7 @@ def has_legacy_table(version: int) -> bool:
 
 
 def legacy_fingerprint(version: int) -> bytes:
-    """Returns bytes that differ after a chain of iptables-legacy has changed its size or its policy.
+    """Returns bytes that differ after a rule or a policy of iptables-legacy has changed.
 
     The kernel sends no notification for such changes, so the caller has to poll. This function takes
     microseconds, whereas running iptables takes milliseconds. Source: linux/netfilter/x_tables.h.
@@ -259,11 +282,18 @@ def legacy_fingerprint(version: int) -> bytes:
     level = socket.IPPROTO_IP if version == 4 else socket.IPPROTO_IPV6
     with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as control:
         info = _getsockopt(control, level, _IPT_SO_GET_INFO, b"filter".ljust(_IPT_GETINFO.size, b"\0"))
-        *policy_offsets, size = _IPT_GETINFO.unpack(info)
+        (size,) = _IPT_GETINFO.unpack(info)
         request = _IPT_GET_ENTRIES.pack(b"filter", size) + bytes(size)
         reply = _getsockopt(control, level, _IPT_SO_GET_ENTRIES, request)
-    start = _IPT_GET_ENTRIES.size + _VERDICT_OFFSET[version]
-    return info + b"".join(reply[start + offset : start + offset + 4] for offset in policy_offsets)
+    entry = _IPT_ENTRY[version]
+    digest = hashlib.sha256()
+    offset = _IPT_GET_ENTRIES.size
+    while offset < len(reply):
+        (entry_bytes,) = entry.unpack_from(reply, offset)
+        digest.update(reply[offset : offset + entry.size - _COUNTERS_BYTES])
+        digest.update(reply[offset + entry.size : offset + entry_bytes])
+        offset += max(entry_bytes, entry.size)
+    return digest.digest()
 
 
 def _getsockopt(control: socket.socket, level: int, option: int, request: bytes) -> bytes:

@@ -391,9 +391,10 @@ def _dedicated_rules(
     # the retransmitted SYN passes through these rules again.
     yield "jump impatient"
     # For each endpoint's set, the statements that record the client in it and send it to that endpoint.
+    # `incoming_table.py` recognizes the connection by the priority.
     actions = {
         name: f"update @{name} {{ {client} }} meta l4proto {frontend.protocol} "
-        f"dnat to {host_port(endpoint.host, endpoint.port)}"
+        f"meta priority set {endpoint_key(0)} dnat to {host_port(endpoint.host, endpoint.port)}"
         for name, endpoint in affinity_sets.items()
     }
     # A known client goes to its endpoint.

@@ -4,6 +4,8 @@ The agent has its own nftables table, but a rule there cannot accept a packet th
 adds accept rules to iptables, which Docker and ufw use. To detect drops by any other firewall, it creates two
 temporary network namespaces, connects them like pods, and sends real packets. The result is reported in the
 Node condition PodNetwork.
+
+The firewall's explicit rules for incoming connections are applied to the cluster's ports by `IncomingRules`.
 """
 
 import asyncio
@@ -11,8 +13,8 @@ import contextlib
 import os
 import select
 import socket
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
@@ -23,6 +25,11 @@ from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.pod_network.links import PodLinks
+from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.routing.incoming_rules import IncomingRules
 
 log = get_logger("agent.network")
 
@@ -34,17 +41,29 @@ _RECEIVE_TIMEOUT_SECONDS = 0.1
 _POLL_SECONDS: Final = 3.0
 # A check is delayed by this time, because a firewall that starts makes many changes in a row.
 _DEBOUNCE_SECONDS: Final = 0.5
+# How often the copies of the incoming rules are looked for, and unknown rules are compared with new ports.
+_AUDIT_SECONDS: Final = 15.0
 
 
 class FirewallMonitor:
     """Repeats the check whenever another program changes the machine's firewall rules.
 
-    It calls `on_change` when `problem` changes.
+    It calls `on_change` when `problem` changes, and `record_event` with Events about the node.
     """
 
-    def __init__(self, pods: PodLinks, on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, pods: PodLinks, on_change: Callable[[], None], record_event: Callable[[RecordEvent], None]
+    ) -> None:
         self._pods = pods
         self._on_change = on_change
+        self._record_event = record_event
+        self._incoming: IncomingRules | None = None
+        # The addresses of the nodes, to whose connections the incoming rules do not apply.
+        self._nodes: Collection[Ip] = ()
+        # When each current warning about those rules was last recorded, and when the next audit is due. Both
+        # are in the event loop's time.
+        self._warned_at: dict[str, float] = {}
+        self._audit_at = 0.0
         # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
         # The ports from the latest call of `open_ports`. Before the first call it is None, and `check` leaves
@@ -70,6 +89,54 @@ class FirewallMonitor:
         if matches != self._matches.get(owner, {}):
             self._matches[owner] = matches
             self._check_needed.set()
+
+    def set_nodes(self, addresses: Collection[Ip]) -> None:
+        """Exempts the connections from these addresses from the firewall's rules for the cluster's ports."""
+        if frozenset(addresses) != self._nodes:
+            self._nodes = frozenset(addresses)
+            if self._incoming is not None and self._incoming.needs_audit:
+                self._check_needed.set()
+
+    async def apply_incoming_rules(self, layout: NetworkLayout) -> None:
+        """Makes the firewall's explicit rules hold for the ports of Services and pods. Raises: OSError."""
+        if self._incoming is None:
+            if not await asyncio.to_thread(iptables.is_in_use, layout.names):
+                return
+            # Imported here, so that an agent on a machine without iptables does not load it.
+            from orchestra_agent.network.routing.incoming_rules import IncomingRules
+
+            self._incoming = IncomingRules()
+        await in_thread(self._incoming.update, layout, self._nodes)
+        self._audit_at = 0.0
+
+    async def _audit_incoming_rules(self) -> None:
+        """If it is time, asks for a check unless the tables are current, and records the new warnings."""
+        layout = self._pods.layout
+        now = asyncio.get_running_loop().time()
+        if layout is None or self._incoming is None or now < self._audit_at:
+            return
+        # Directly after an update, another attempt would fail in the same way.
+        may_retry = self._audit_at > 0
+        self._audit_at = now + _AUDIT_SECONDS
+        warnings = []
+        if self._incoming.needs_audit:
+            try:
+                if may_retry and not await in_thread(self._incoming.is_current, layout):
+                    self._check_needed.set()
+                warnings = await in_thread(self._incoming.warnings, layout)
+            except OSError as error:
+                log.warning("cannot compare the firewall's rules with the node's ports", why=error)
+                return
+        self._warned_at = {
+            message: at
+            for message, at in self._warned_at.items()
+            if message in warnings and now - at < REPORT_AGAIN_S
+        }
+        for message in warnings:
+            if message not in self._warned_at:
+                self._warned_at[message] = now
+                log.warning(message)
+                self._record_event(RecordEvent("Warning", "FirewallRuleNotApplied", message, container=""))
 
     async def check(self, layout: NetworkLayout) -> str:
         """Adds the accept rules to iptables. Returns a message about packets that are still dropped, or "".
@@ -108,6 +175,7 @@ class FirewallMonitor:
         fingerprint = b""
         last_result = ""
         while True:
+            await self._audit_incoming_rules()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_SECONDS):
                     await self._check_needed.wait()
@@ -139,6 +207,8 @@ class FirewallMonitor:
         if self._pods.rules.is_current:
             self._check_needed.clear()
             try:
+                # This comes first, as the test takes a while. If the check opens a port, another follows.
+                await self.apply_incoming_rules(layout)
                 return await self.check(layout)
             except OSError as error:
                 log.warning("cannot test whether the firewall lets pods' packets pass", why=error)
