@@ -262,6 +262,13 @@ def test_the_rules_hold_for_an_endpoint_that_is_no_pod(machine, affinity_seconds
     assert machine.open_ports() == {8082, 9000}
 
 
+def test_a_saved_ruleset_can_be_loaded_again(machine):
+    load(["-A INPUT -d 192.0.2.1 -p udp --sport 67 --dport 68:70 -j DROP"])
+    apply_rules()
+    saved = run("nft", "list", "table", "ip", LAYOUT.names.incoming_table("nft"))
+    nftables.commit([saved])
+
+
 def test_pods_nodes_and_the_ports_of_other_programs_are_not_affected(machine):
     machine.publish(8081)
     run("nft", "table ip docker { chain in { type nat hook prerouting priority -100; tcp dport 8082 redirect to 9000; }; }")  # fmt: skip

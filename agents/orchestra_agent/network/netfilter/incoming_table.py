@@ -160,10 +160,11 @@ class _Translator:
             *(f"ct original {self._ip} daddr {_operator(each)}{each.value}" for each in rule.destinations),
         ]
         ports = []
-        if rule.ports != ALL_PORTS:
-            ports.append(f"ct original proto-dst {_port_set(rule.ports)}")
+        # In the other order, `nft list ruleset` prints a rule that nft cannot load again.
         if rule.source_ports != ALL_PORTS:
             ports.append(f"th sport {_port_set(rule.source_ports)}")
+        if rule.ports != ALL_PORTS:
+            ports.append(f"ct original proto-dst {_port_set(rule.ports)}")
         if rule.protocols == ALL_PROTOCOLS and not ports:
             yield matches
             return

@@ -273,8 +273,8 @@ def has_legacy_table(version: int) -> bool:
 def legacy_fingerprint(version: int) -> bytes:
     """Returns bytes that differ after a rule or a policy of iptables-legacy has changed.
 
-    The kernel sends no notification for such changes, so the caller has to poll. This function takes
-    microseconds, whereas running iptables takes milliseconds. Source: linux/netfilter/x_tables.h.
+    The kernel sends no notification for such changes, so the caller has to poll. This function is much
+    cheaper than running iptables. Source: linux/netfilter/x_tables.h.
     """
     if not has_legacy_table(version):
         return b""

@@ -109,24 +109,23 @@ class FirewallMonitor:
         await in_thread(self._incoming.update, layout, self._nodes)
         self._audit_at = 0.0
 
-    async def _audit_incoming_rules(self) -> None:
-        """If it is time, asks for a check unless the tables are current, and records the new warnings."""
-        layout = self._pods.layout
+    async def _audit_incoming_rules(self, layout_lock: asyncio.Lock) -> None:
+        """If it is time, repairs the copies of the incoming rules, and records the new warnings."""
         now = asyncio.get_running_loop().time()
-        if layout is None or self._incoming is None or now < self._audit_at:
+        if self._incoming is None or now < self._audit_at:
             return
-        # Directly after an update, another attempt would fail in the same way.
-        may_retry = self._audit_at > 0
         self._audit_at = now + _AUDIT_SECONDS
         warnings = []
-        if self._incoming.needs_audit:
-            try:
-                if may_retry and not await in_thread(self._incoming.is_current, layout):
-                    self._check_needed.set()
-                warnings = await in_thread(self._incoming.warnings, layout)
-            except OSError as error:
-                log.warning("cannot compare the firewall's rules with the node's ports", why=error)
-                return
+        try:
+            async with layout_lock:
+                layout = self._pods.layout
+                if layout is not None and self._incoming.needs_audit:
+                    if not await in_thread(self._incoming.is_current, layout):
+                        await in_thread(self._incoming.update, layout, self._nodes)
+                    warnings = await in_thread(self._incoming.warnings, layout)
+        except OSError as error:
+            log.warning("cannot compare the firewall's rules with the node's ports", why=error)
+            return
         self._warned_at = {
             message: at
             for message, at in self._warned_at.items()
@@ -175,12 +174,12 @@ class FirewallMonitor:
         fingerprint = b""
         last_result = ""
         while True:
-            await self._audit_incoming_rules()
+            await self._audit_incoming_rules(layout_lock)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_SECONDS):
                     await self._check_needed.wait()
             previous_fingerprint = fingerprint
-            fingerprint = self._legacy_fingerprint(previous_fingerprint)
+            fingerprint = await self._legacy_fingerprint(previous_fingerprint)
             if fingerprint == previous_fingerprint and not self._check_needed.is_set():
                 continue
             self._check_needed.set()
@@ -215,11 +214,12 @@ class FirewallMonitor:
                 self._check_needed.set()
         return None
 
-    def _legacy_fingerprint(self, fallback: bytes) -> bytes:
+    async def _legacy_fingerprint(self, fallback: bytes) -> bytes:
         """Returns bytes that change with the rules of iptables-legacy, which sends no notifications."""
         families = self._pods.layout.families if self._pods.layout is not None else ()
+        versions = [family.version for family in families if iptables.has_legacy_table(family.version)]
         try:
-            return b"".join(iptables.legacy_fingerprint(family.version) for family in families)
+            return b"".join([await asyncio.to_thread(iptables.legacy_fingerprint, each) for each in versions])
         except (BlockingIOError, PermissionError):
             # The table has changed while it was being read, or the agent lacks CAP_NET_RAW.
             return fallback
