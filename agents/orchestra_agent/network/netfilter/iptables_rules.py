@@ -1,4 +1,4 @@
-"""Parses the output of `iptables -S` into what each rule does with the first packet of an incoming connection.
+"""Parses `iptables -S` into what each rule does with the first packet of an incoming connection.
 
 That packet is a SYN, or a first UDP or SCTP packet. It comes from another machine, and is unicast to an
 address of this one. Matches that have the same result for all such packets are evaluated here.
@@ -176,8 +176,10 @@ def _addresses(text: str, version: int) -> str:
         first, last = map(ip_address, text.split("-"))
         if first.version == last.version == version and int(first) <= int(last):
             return f"{first}-{last}" if first != last else str(first)
-    elif (network := ip_network(text, strict=False)).version == version:
-        return str(network)
+    else:
+        network = ip_network(text, strict=False)
+        if network.version == version:
+            return str(network)
     raise ValueError(text)
 
 

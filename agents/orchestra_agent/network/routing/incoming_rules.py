@@ -1,4 +1,4 @@
-"""Keeps the tables of `netfilter/incoming_table.py` in step with iptables, and reports what they leave out."""
+"""Keeps the tables of `netfilter/incoming_table.py` in step with iptables, and reports what they omit."""
 
 import errno
 import socket
@@ -90,7 +90,8 @@ class IncomingRules:
         """Returns a message for each reason why a port may be open against the rules. Raises: OSError."""
         messages = [table.error for table in self._tables.values() if table.error]
         for (version, _), table in self._tables.items():
-            if table.chains and (family := layout.family(version)):
+            family = layout.family(version)
+            if table.chains and family is not None:
                 ports = {*_served_ports(layout, family), *opened_ports(layout.names, table.chains)}
                 unapplied = unapplied_rules(table.chains, ports)
                 messages += (
