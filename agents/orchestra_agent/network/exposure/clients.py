@@ -1,7 +1,7 @@
 """Derives from the machine's addresses which clients are no strangers, and whether the machine is public."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
 from itertools import groupby
@@ -47,8 +47,8 @@ class Machine(NamedTuple):
 def describe_machine(addresses: Iterable[DeviceAddress]) -> Machine:
     """Classifies each device by its addresses.
 
-    A device with a public IPv4 address is public. One with only public IPv6 addresses is public unless it also
-    has a private subnet, as every device at home has. Its IPv6 prefixes are then the LAN's.
+    A device with a public IPv4 address is public. One with only public IPv6 addresses is public unless it
+    also has a private subnet, as every device at home has. Its IPv6 prefixes are then the LAN's.
     """
     public_devices = []
     networks: list[IpNetwork] = []
@@ -71,7 +71,7 @@ def describe_machine(addresses: Iterable[DeviceAddress]) -> Machine:
 class Clients:
     """The clients that are no strangers to this node."""
 
-    machine: Machine = Machine()
+    machine: Machine = field(default_factory=Machine)
     # The networks that the owner has added.
     trusted: tuple[IpNetwork, ...] = ()
     # The ranges of pods, and the addresses of the nodes that are not in UNROUTED.

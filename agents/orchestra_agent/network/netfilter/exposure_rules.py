@@ -1,8 +1,8 @@
 """Generates the nftables table that keeps strangers from private ports, and outside machines from pods.
 
-It has the name of the node's tables for Services, and the family inet, because the agent also listens in an IP
-family that pods lack. `Ruleset` changes all these tables in one transaction, so a private port is never open
-for a moment.
+It has the name of the node's tables for Services, and the family inet, because the agent also listens in an
+IP family that pods lack. `Ruleset` changes all these tables in one transaction, so a private port is never
+open for a moment.
 
 The table sees packets before DNAT. It checks every packet of a client, so a change also ends open
 connections.

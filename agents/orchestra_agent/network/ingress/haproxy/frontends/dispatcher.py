@@ -9,8 +9,8 @@ from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN
-from orchestra_agent.network.ingress.haproxy.frontends.forwarded import private_client_acl
 from orchestra_agent.network.ingress.haproxy.frontends import vpn
+from orchestra_agent.network.ingress.haproxy.frontends.forwarded import private_client_acl
 from orchestra_agent.network.ingress.haproxy.hosts import ALL_NAMES, WEIGHT_RANGE, level_mark, name_at_level
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.spec import (

@@ -122,7 +122,7 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         chains = "".join(lines for level in steps[front].values() for lines in level)
         slow_path = preparation.slow_path + request_id_assignments(chains)
         yield from _routing(front, frontend, steps[front], slow_path, logging)
-        # A subrequest has its client's address, but a public route may ask a private one to admit that client.
+        # A subrequest has its client's address, but a public route may have a private auth server.
         refusal = f"use_backend {NOT_FOUND.key} if {IS_FORBIDDEN} !{{ so_name -m str {LOCAL_BIND} }}"
         yield section([*forwarded.private_client_acl(frontend), refusal])
         yield section(vpn.backend_rules(frontend.vpn_ranges, front))
