@@ -6,6 +6,7 @@ which HAProxy would start again.
 """
 
 import asyncio
+import dataclasses
 import os
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -93,15 +94,12 @@ class HAProxyController:
         Raises: ProxyError, OSError.
         """
         # Copy the mappings, because threads read them while the caller may change its own.
-        desired = DesiredConfig(
+        desired = dataclasses.replace(
+            desired,
             listeners=dict(desired.listeners),
             hosts=dict(desired.hosts),
             certificates=dict(desired.certificates),
             endpoints=dict(desired.endpoints),
-            vpn=desired.vpn,
-            sources=desired.sources,
-            cluster_ranges=desired.cluster_ranges,
-            scale_to_zero_ports=desired.scale_to_zero_ports,
         )
         async with self._lock:
             await self._load()
