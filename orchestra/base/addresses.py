@@ -19,6 +19,8 @@ API_PORT = 7070
 PEER_PORT = 7071
 # The default port at which an agent serves the kubelet's API.
 KUBELET_PORT = 10250
+# The default port at which an agent answers the health checks of load balancers, as kube-proxy does.
+HEALTH_PORT = 10256
 # The TCP ports on which nodes replicate mirrored volumes, one for each copy.
 MIRROR_PORTS = range(7100, 7356)
 

@@ -98,6 +98,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "sign-in": ("sign_in.settings", _ACCESS, "Set and check the cluster's OpenID Connect provider"),
     "token": ("verbs.credentials", _ACCESS, "Create, list and revoke the tokens with which machines join"),
     "user": ("verbs.credentials", _ACCESS, "Create, list, revoke and admit people"),
+    "exposure": ("verbs.exposure", _ACCESS, "List and change what the internet can reach"),
     "vpn": ("verbs.vpn", _ACCESS, "Connect laptops and phones to Services with WireGuard"),
     "revoke": ("verbs.credentials", _ACCESS, "Revoke the access of a machine, a user or a join token"),
     "certificate": (

@@ -401,6 +401,12 @@ class Client(
 
         return (await insight.destinations(self._connection, timeout)).destinations
 
+    async def exposure(self, *, timeout: float | None = None) -> "insight_pb.ExposureResponse":
+        """Returns what can be reached from where. Raises: NotSupported with masters up to 0.6.0."""
+        from orchestra.client.calls import insight
+
+        return await insight.exposure(self._connection, timeout)
+
     async def summary(
         self, namespace: str = "", *, problems: int = 0, timeout: float | None = None
     ) -> "insight_pb.Summary":

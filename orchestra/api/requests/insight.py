@@ -134,6 +134,14 @@ class Insight:
             return pb.AccessLogResponse.FromString(await self._forward("AccessLog", request, context))
         return await self._leader.access_log(request)
 
+    async def Exposure(
+        self, request: pb.ExposureRequest, context: Context | None = None
+    ) -> pb.ExposureResponse:
+        """Returns what can be reached from where. Raises: ApiError."""
+        if self._leader is None:
+            return pb.ExposureResponse.FromString(await self._forward("Exposure", request, context))
+        return await self._leader.exposure()
+
     async def ListDestinations(
         self, request: pb.DestinationsRequest, context: Context
     ) -> pb.DestinationsResponse:

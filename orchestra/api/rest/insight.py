@@ -56,6 +56,9 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     async def traffic(call: RestCall) -> HttpResponse:
         return await _reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query)))
 
+    async def exposure(call: RestCall) -> HttpResponse:
+        return await _reply(await insight.Exposure(pb.ExposureRequest()))
+
     async def mesh(call: RestCall) -> HttpResponse:
         await CALLER.get().require(READ_MESH)
         status = await sites.Status(sites_pb.StatusRequest(), None)
@@ -101,6 +104,7 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     routes.add_non_resource("/insight/v1/history", history, checks_rights=True)
     routes.add_non_resource("/insight/v1/claims", claims, checks_rights=True)
     routes.add_non_resource("/insight/v1/traffic", traffic, checks_rights=True)
+    routes.add_non_resource("/insight/v1/exposure", exposure, checks_rights=True)
     routes.add_non_resource("/insight/v1/mesh", mesh, checks_rights=True)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.base.addresses import HEALTH_PORT
 from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.flag_sources import CONFIG
 from orchestra.cli.flags import IMAGES, METRICS_LISTEN, NETWORK, REGISTRIES, Flag
@@ -270,7 +271,7 @@ FLAGS = (
         "The port for load balancers' /healthz, as with kube-proxy. 0 disables it, and also "
         "kube-proxy's status port 10249, which the agent otherwise serves.",
         type="int",
-        default=10256,
+        default=HEALTH_PORT,
         check=lambda port: valid_port("--health-port", port),
     ),
     Flag(

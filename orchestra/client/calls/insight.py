@@ -61,6 +61,14 @@ async def destinations(connection: Connection, timeout: float | None) -> pb.Dest
     )
 
 
+async def exposure(connection: Connection, timeout: float | None) -> pb.ExposureResponse:
+    """Implements Client.exposure."""
+    request = pb.ExposureRequest()
+    return await connection.unary(
+        lambda endpoint: _insight(endpoint).Exposure, request, write=False, timeout=timeout
+    )
+
+
 async def overview(
     connection: Connection, request: pb.OverviewRequest, timeout: float | None
 ) -> pb.OverviewUpdate:

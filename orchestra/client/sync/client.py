@@ -146,6 +146,7 @@ class SyncClient(SyncObjectCalls):
     update_scale = blocking(Client.update_scale)
     explain = blocking(Client.explain)
     explain_url = blocking(Client.explain_url)
+    exposure = blocking(Client.exposure)
     notification_destinations = blocking(Client.notification_destinations)
     summary = blocking(Client.summary)
     overview = blocking(Client.overview)

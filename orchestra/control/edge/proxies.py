@@ -273,6 +273,11 @@ class Proxies:
         nodes = (node for node in self.selected_nodes if self._feed.outbox(node) is not None)
         return {node: self._reports[node] for node in nodes if node in self._reports}
 
+    def listening(self) -> list[tuple[str, str, int]]:
+        """Returns each node, front and port that was last reported. A proxy outlives its agent's session."""
+        nodes = (node for node in self.selected_nodes if node in self._reports)
+        return [(node, front, port) for node in nodes for front, port in self._reports[node].ports.items()]
+
     def why_sign_in_is_unserved(self) -> str:
         """Returns why a proxy responds with 503 to the rules that require sign-in, or "" if none does."""
         for node in self.selected_nodes:

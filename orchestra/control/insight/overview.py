@@ -423,6 +423,9 @@ class _Viewer:
             )
             yield from map(_problem_of_finding, publisher.mesh_findings)
             yield from map(_problem_of_finding, publisher.disk_findings)
+            # They name the objects of all namespaces.
+            if self._sees_all_pods:
+                yield from map(_problem_of_finding, publisher.exposure_findings)
 
     def _application_problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
         """`explained` has the applications for which the caller gets the problem of a Service or a route."""

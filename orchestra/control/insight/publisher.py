@@ -124,6 +124,8 @@ class OverviewPublisher:
         self.destination_findings: Sequence[Finding] = ()
         # The problems of the WireGuard mesh between the nodes.
         self.mesh_findings: Sequence[Finding] = ()
+        # What is open although nobody has asked for it.
+        self.exposure_findings: Sequence[Finding] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
         self.backup_problems: Sequence[pb.Problem] = ()
@@ -248,6 +250,7 @@ class OverviewPublisher:
         self._route_monitor = None
         self.route_rates = None
         self.mesh_findings = ()
+        self.exposure_findings = ()
         self.checks.failures.clear()
         self.index.clear()
         self.index = ClusterIndex(self._hub.informers, self._clock)
@@ -312,6 +315,7 @@ class OverviewPublisher:
             self.actor_findings,
             self.fault_findings,
             self.mesh_findings,
+            self.exposure_findings,
             self.sign_in_findings,
             self.backup_time,
             self.backup_problems,
@@ -356,6 +360,7 @@ class OverviewPublisher:
             ("actors", "the masters' actors", self._poll_actors, _TICK_SECONDS),
             ("backups", "the backups", self._poll_backups, _TICK_SECONDS),
             ("mesh", "the mesh", self._poll_mesh, _USAGE_SECONDS),
+            ("exposure", "the exposure", self._poll_exposure, _USAGE_SECONDS),
             ("sign-in", "the sign-in provider", self._poll_sign_in, _SIGN_IN_SECONDS),
         )
         rates = "the routes' traffic", self._poll_route_rates, _USAGE_SECONDS
@@ -400,6 +405,12 @@ class OverviewPublisher:
         from orchestra.control.agents.mesh.administration import problems
 
         self.mesh_findings = await problems(assigner, self._hub.usage_queries)
+
+    async def _poll_exposure(self) -> None:
+        await import_in_thread("orchestra.control.insight.exposure.listing")
+        from orchestra.control.insight.exposure.listing import exposure_findings
+
+        self.exposure_findings = await exposure_findings(self._sources, self._masters)
 
     async def _poll_sign_in(self) -> None:
         """Checks the sign-in provider, if routes depend on it."""

@@ -67,6 +67,7 @@ class InsightLeader:
         self._sources = sources
         self._hub = sources.hub
         self._history = history
+        self._masters = masters
         self._usage = usage
         self.publisher = OverviewPublisher(sources, masters, objects)
         self.timeline_recorder = TimelineRecorder(history, objects, self._hub.informers, masters.own_name)
@@ -150,6 +151,13 @@ class InsightLeader:
         from orchestra.control.insight.route_monitoring import access_log
 
         return await access_log(self._hub, self._objects, request)
+
+    async def exposure(self) -> pb.ExposureResponse:
+        """Returns to the current caller what can be reached from where. Raises: ApiError."""
+        await import_in_thread("orchestra.control.insight.exposure.listing")
+        from orchestra.control.insight.exposure.listing import list_exposure
+
+        return await list_exposure(self._sources, self._masters)
 
     async def why(self, ref: pb.Ref) -> pb.Explanation:
         """Explains an object to the current caller. Raises: ApiError."""

@@ -58,7 +58,9 @@ def about_service(service: core.Service, audience: Audience) -> str:
     ]
     if not (numbers and nodes):
         return ""
-    return f"anyone on the internet can reach the node port {_some(numbers)} at the node {_some(nodes)}"
+    # The text has no number, because a dry run that precedes the write is allocated another.
+    ports = "its node ports" if len(numbers) > 1 else "its node port"
+    return f"anyone on the internet can reach {ports} at the node {_some(nodes)}"
 
 
 def about_host_ports(spec: core.PodSpec, audience: Audience) -> str:

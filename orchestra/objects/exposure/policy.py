@@ -70,12 +70,12 @@ def policy_of(annotations: Mapping[str, str]) -> Policy | None:
     return Policy(
         annotations[DEFAULT_SCOPE],
         frozenset(split(annotations.get(INHERITED_SITES, ""))),
-        _valid_networks(annotations.get(TRUSTED_NETWORKS, "")),
-        _valid_networks(annotations.get(ROUTED_NETWORKS, "")),
+        stored_networks(annotations.get(TRUSTED_NETWORKS, "")),
+        stored_networks(annotations.get(ROUTED_NETWORKS, "")),
     )
 
 
-def _valid_networks(text: str) -> tuple[Network, ...]:
+def stored_networks(text: str) -> tuple[Network, ...]:
     """Parses a stored list. An invalid one, which only an older master can have accepted, admits nobody."""
     try:
         return parse_networks(text)

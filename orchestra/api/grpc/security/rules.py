@@ -126,6 +126,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             "History",
             "Claims",
             "ListTraffic",
+            "Exposure",
             "AccessLog",
             "CopyHistory",
             "AddMarks",

@@ -40,6 +40,11 @@ class VpnFeed:
         # None until this leader has read the store.
         self._current: tuple[str, bytes] | None = None
 
+    @property
+    def gateway(self) -> str:
+        """The gateway's node, or "" while there are no clients."""
+        return self._current[0] if self._current else ""
+
     async def run(self, credentials: "CredentialCache", authorizer: "CachingAuthorizer") -> None:
         """Follows the VPN's clients and the roles of their owners, until it is cancelled."""
         # This cannot wait: an agent that gets its policies without the clients cuts their open connections.

@@ -29,6 +29,8 @@ class ImagePeers:
         self._rng = rng
         # By node: the images that it serves.
         self._shared: dict[str, set[str]] = {}
+        # By node: the port at which it serves them.
+        self.ports: dict[str, int] = {}
         # By image, then by node: the URL.
         self._urls: dict[str, dict[str, str]] = {}
 
@@ -36,6 +38,7 @@ class ImagePeers:
         """Records the images that a node serves, in place of those that it reported before."""
         self.forget(node)
         if url := _url(report):
+            self.ports[node] = report.port
             self._shared[node] = {
                 each for each in report.shared[:SHARED_IMAGES_MAX] if len(each) <= IMAGE_NAME_CHARS_MAX
             }
@@ -44,6 +47,7 @@ class ImagePeers:
 
     def forget(self, node: str) -> None:
         """Removes a node from the table, so that no other node is sent to it."""
+        self.ports.pop(node, None)
         for image in self._shared.pop(node, ()):
             del self._urls[image][node]
             if not self._urls[image]:

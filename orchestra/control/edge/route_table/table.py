@@ -96,6 +96,10 @@ class RouteTable:
         """Returns the sources of a kind. A restarted controller uses it to remove deleted sources."""
         return [source for source in self._sources if source.startswith(f"{kind}/")]
 
+    def all_routes(self) -> list[SourceRoutes]:
+        """Returns the routes of all sources, sorted by NAMESPACE/NAME."""
+        return sorted(self._sources.values(), key=lambda each: _age_key(each)[1:])
+
     def routes_of(self, source: str) -> SourceRoutes | None:
         return self._sources.get(source)
 

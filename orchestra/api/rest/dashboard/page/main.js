@@ -18,6 +18,7 @@ import { ConfirmLink, SignIn } from "./views/sign-in.js";
  */
 const VIEWS = new Map([
   ["create", async () => (await import("./views/create.js")).CreateView],
+  ["exposure", async () => (await import("./views/exposure.js")).ExposureView],
   ["helm", async () => (await import("./views/helm.js")).HelmView],
   ["history", async () => (await import("./views/history.js")).HistoryView],
   ["kinds", async () => (await import("./views/kinds.js")).KindsView],

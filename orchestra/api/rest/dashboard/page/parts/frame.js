@@ -116,6 +116,7 @@ function sections(mayHere, mayEverywhere) {
       entries.push(entry(href(["helm"]), "Helm releases", view === "helm"));
     }
     if (title === "Network" && mayEverywhere("list", "", "nodes")) {
+      entries.push(entry(href(["exposure"]), "Exposure", view === "exposure"));
       entries.push(entry(href(["mesh"]), "Mesh", view === "mesh"));
     }
     return (

@@ -1,0 +1,47 @@
+"""The warnings about what is open although nobody has asked for it. It is pure."""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.pb import insight_v1_pb2 as pb
+
+
+def inherited_findings(openings: Iterable[pb.Opening]) -> Iterator[Finding]:
+    """Yields a warning that names what is open only because it was before an upgrade."""
+    inherited = [each for each in openings if each.inherited_at]
+    if not inherited:
+        return
+    # What the internet reaches comes first, so that a list which is cut short has it.
+    inherited.sort(key=lambda each: (each.reach != pb.Opening.INTERNET, not each.namespace))
+    names = list(dict.fromkeys(map(_name_of, inherited)))
+    is_on_internet = inherited[0].reach == pb.Opening.INTERNET
+    yield Finding(
+        f"open {'to the internet ' if is_on_internet else ''}only because it was before the upgrade: "
+        f"{abbreviate_names(names)}",
+        "see `orchestra exposure`, keep what you need with `orchestra exposure public TYPE/NAME`, "
+        "and close the rest with `orchestra exposure close-inherited`",
+        is_fatal=False,
+        id="exposure/inherited",
+        is_quiet=not is_on_internet,
+    )
+
+
+def _name_of(opening: pb.Opening) -> str:
+    if opening.type == pb.Opening.HOST and opening.host != "*":
+        return opening.host
+    if opening.type == pb.Opening.NETWORK:
+        return opening.object
+    owner = f"{opening.object} in {opening.namespace}" if opening.namespace else opening.object
+    return f"port {opening.ports[0]} ({owner})" if opening.type == pb.Opening.PORT else owner
+
+
+def old_agent_findings(public_nodes: Sequence[str]) -> Iterator[Finding]:
+    """Yields a warning about the public nodes whose agents keep nothing private."""
+    if public_nodes:
+        yield Finding(
+            f"every port and host name is open to the internet at {abbreviate_names(public_nodes)}: "
+            "the agent there is too old to keep anything private",
+            "upgrade Orchestra there",
+            is_fatal=False,
+            id="exposure/old-agents",
+        )

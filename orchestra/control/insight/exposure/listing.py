@@ -1,0 +1,203 @@
+"""Reads the leader's caches, and builds the list of openings for a caller or for the overview."""
+
+from collections.abc import AsyncIterator, Iterable
+from typing import Final
+
+from orchestra import __version__
+from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.base.versions import orchestra_version_of
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.control.insight.exposure import findings
+from orchestra.control.insight.exposure.hosts import host_openings
+from orchestra.control.insight.exposure.own_ports import Listeners, network_openings, own_openings
+from orchestra.control.insight.exposure.ports import host_port_openings, service_openings
+from orchestra.control.insight.exposure.reach import Nodes
+from orchestra.control.insight.permissions import CallerPermissions, listing
+from orchestra.control.insight.refs import ObjectName, application_of_pod
+from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.objects import kinds
+from orchestra.objects.components import component_of
+from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
+from orchestra.objects.exposure.policy import policy_of
+from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.kinds import Kind
+from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
+from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
+from orchestra.objects.pods.network import HOST, NETWORK_LABEL
+from orchestra.objects.pods.static_pods import PROXY, RELAY, mirrored_hash
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+
+OPENINGS_MAX: Final = 10_000
+_KINDS: Final = (kinds.NODE, kinds.SERVICE_CIDR, kinds.SERVICE, kinds.ENDPOINT_SLICE, kinds.POD)
+
+
+async def list_exposure(sources: InsightSources, masters: MastersInfo) -> pb.ExposureResponse:
+    """Returns the openings whose objects the current caller may list. Raises: ApiError."""
+    await CALLER.get().require(listing(kinds.NODE))
+    survey = await _Survey.of(sources, masters)
+    permissions = CallerPermissions()
+    response = pb.ExposureResponse(notes=survey.notes())
+    async for opening in survey.openings():
+        if not await _may_see(permissions, opening):
+            continue
+        if len(response.openings) < OPENINGS_MAX:
+            response.openings.append(opening)
+        else:
+            response.more_openings += 1
+    response.hidden.extend(permissions.hidden)
+    for name, node in survey.nodes.classes.items():
+        response.nodes.add(name=name, public_address=node.place.public_address.value)
+    policy = survey.nodes.policy
+    if policy is not None:
+        response.trusted_networks.extend(map(str, policy.trusted_networks))
+        response.routed_networks.extend(map(str, policy.routed_networks))
+        response.inherited_sites.extend(sorted(policy.inherited_sites))
+    return response
+
+
+async def exposure_findings(sources: InsightSources, masters: MastersInfo) -> list[Finding]:
+    """Returns the warnings for the overview. They name objects of all namespaces."""
+    informers = sources.hub.informers
+    old = [
+        node.metadata.name
+        for node in informers.of(kinds.NODE).list()
+        if PUBLIC_ADDRESS_LABEL not in node.metadata.labels
+        and orchestra_version_of(node.status.nodeInfo.kubeletVersion) not in ("", __version__)
+        and public_address_of(node) is not PublicAddress.NONE
+    ]
+    found = list(findings.old_agent_findings(sorted(old)))
+    default = informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES)
+    policy = None if default is None else policy_of(default.metadata.annotations)
+    if policy is not None and policy.inherited_sites:
+        survey = await _Survey.of(sources, masters)
+        found += findings.inherited_findings([it async for it in survey.openings() if it.inherited_at])
+    return found
+
+
+async def _may_see(permissions: CallerPermissions, opening: pb.Opening) -> bool:
+    if not opening.namespace:
+        return True
+    ref = opening.ref
+    if opening.type == pb.Opening.HOST and ref.group == GATEWAY_GROUP:
+        group, resource = ref.group, f"{ref.kind.lower()}s"
+    else:
+        own_kinds: dict[str, Kind] = {"Ingress": kinds.INGRESS, "Service": kinds.SERVICE}
+        kind = own_kinds.get(ref.kind, kinds.POD)
+        group, resource = kind.group, kind.plural
+    # The first question has one answer for all namespaces.
+    return await permissions.has(Attributes("list", group, resource)) or await permissions.has(
+        Attributes("list", group, resource, opening.namespace)
+    )
+
+
+def _by_port(pairs: Iterable[tuple[str, int]]) -> dict[int, set[str]]:
+    nodes: dict[int, set[str]] = {}
+    for node, port in pairs:
+        if port:
+            nodes.setdefault(port, set()).add(node)
+    return nodes
+
+
+class _Survey:
+    """One pass over the caches."""
+
+    def __init__(self, sources: InsightSources, masters: MastersInfo) -> None:
+        self._hub = sources.hub
+        self._informers = sources.hub.informers
+        self._masters = masters
+        self._edge = sources.edge()
+        self._default = self._informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES)
+        self._node_objects = self._informers.of(kinds.NODE).list()
+        policy = None if self._default is None else policy_of(self._default.metadata.annotations)
+        self.nodes = Nodes(self._node_objects, policy)
+
+    @classmethod
+    async def of(cls, sources: InsightSources, masters: MastersInfo) -> "_Survey":
+        revision = sources.hub.objects.store.revision
+        for kind in _KINDS:
+            informer = sources.hub.informers.of(kind)
+            await informer.synced.wait()
+            # The list reflects what the caller has just written.
+            await informer.catch_up(revision)
+        return cls(sources, masters)
+
+    def notes(self) -> list[str]:
+        """Returns what the openings do not show."""
+        old = [name for name, node in self.nodes.classes.items() if not node.enforces]
+        shared = [
+            it.metadata.name for it in self._node_objects if it.metadata.labels.get(NETWORK_LABEL) == HOST
+        ]
+        reasons = (
+            (old, "Nothing is private at {}, where the agent is too old for that."),
+            (
+                sorted(shared),
+                "There is no pod network at {}, so any port at which a pod listens is open there.",
+            ),
+        )
+        return [text.format(abbreviate_names(names)) for names, text in reasons if names]
+
+    async def openings(self) -> AsyncIterator[pb.Opening]:
+        """Yields the host names, the applications' ports, the cluster's own ports, and the ranges."""
+        if self._edge is not None:
+            fronts = self._front_ports()
+            async for source in iterate_time_sliced(self._edge.table.all_routes()):
+                for opening in host_openings(source, fronts, self.nodes):
+                    yield opening
+        slices = self._informers.of(kinds.ENDPOINT_SLICE)
+        slices.add_index(BY_SERVICE, service_of)
+        services = sorted(self._informers.of(kinds.SERVICE).list(), key=ObjectName.of)
+        async for service in iterate_time_sliced(services):
+            if defaults.keys_of_service(service):
+                own = slices.by_index(BY_SERVICE, f"{service.metadata.namespace}/{service.metadata.name}")
+                for opening in service_openings(service, own, self.nodes):
+                    yield opening
+        async for owner, pods in iterate_time_sliced(sorted((await self._pods_with_host_ports()).items())):
+            for opening in host_port_openings(owner, pods, self.nodes):
+                yield opening
+        for opening in (*own_openings(self._listeners(services), self.nodes), *self._networks()):
+            yield opening
+
+    def _front_ports(self) -> dict[str, dict[str, int]]:
+        assert self._edge is not None
+        fronts = {front.name: front for front in self._edge.table.fronts()}
+        ports: dict[str, dict[str, int]] = {}
+        for node, name, port in self._edge.proxies.listening():
+            if name in fronts:
+                # Clients reach a Gateway's front through its Service.
+                ports.setdefault(name, {})[node] = fronts[name].port if fronts[name].target_port else port
+        return ports
+
+    async def _pods_with_host_ports(self) -> dict[ObjectName, list[core.Pod]]:
+        found: dict[ObjectName, list[core.Pod]] = {}
+        async for pod in iterate_time_sliced(self._informers.of(kinds.POD).list()):
+            is_running = pod.spec.nodeName and pod.status.phase not in ("Succeeded", "Failed")
+            is_proxy = mirrored_hash(pod) and pod.metadata.name.startswith((f"{PROXY}-", f"{RELAY}-"))
+            if is_running and not is_proxy and any(defaults.host_ports(pod.spec)):
+                found.setdefault(application_of_pod(pod, self._informers.find), []).append(pod)
+        return found
+
+    def _listeners(self, services: Iterable[core.Service]) -> Listeners:
+        listening = () if self._edge is None else self._edge.proxies.listening()
+        kubelets = (
+            (it.metadata.name, it.status.daemonEndpoints.kubeletEndpoint.Port) for it in self._node_objects
+        )
+        mesh = self._hub.sites.mesh
+        return Listeners(
+            masters=self._masters.members(),
+            proxies=_by_port((node, port) for node, _, port in listening),
+            kubelets=_by_port(kubelets),
+            image_servers=_by_port(self._hub.image_peers.ports.items()),
+            mesh_members=[] if mesh is None else [each.member.name for each in mesh.stored.members],
+            vpn_gateways=list(filter(None, [self._hub.vpn.gateway])),
+            monitored=list(dict.fromkeys(filter(None, map(component_of, services)))),
+        )
+
+    def _networks(self) -> Iterable[pb.Opening]:
+        if self._default is not None:
+            yield from network_openings("pods", ranges_of(self._default).pods, self.nodes)
+        cluster_ips = service_networks(self._informers.of(kinds.SERVICE_CIDR).list())
+        yield from network_openings("cluster IPs", cluster_ips, self.nodes)
