@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN
+from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
 from orchestra.objects.names import PROXY_LABEL
 from orchestra.objects.network.route_revisions import SIGN_IN_REVISION
 from orchestra.objects.network.sites import SITE_LABEL, is_dns_name, is_public
@@ -40,6 +41,8 @@ class ProxyNode(NamedTuple):
     public_addresses: tuple[str, ...]
     # The port on the node's address that serves the front. It may differ from the port in the front's name.
     port: int
+    # See `guarded_public_place`.
+    place: NodePlace | None = None
 
 
 class FrontStatus(NamedTuple):
@@ -55,6 +58,22 @@ class FrontStatus(NamedTuple):
     is_known: bool
     # Whether the nodes are at several sites, and some of them have an address that works from outside.
     is_public: bool = False
+
+    def for_private_clients(self) -> "FrontStatus":
+        """Returns the status for routes that the public nodes keep from strangers.
+
+        It has the private addresses of the other nodes, or else of the public ones, or else is unchanged.
+        """
+        if any(node.place for node in self.nodes):
+            for candidates in ([node for node in self.nodes if node.place is None], self.nodes):
+                nodes = tuple(
+                    node._replace(public_addresses=private)
+                    for node in candidates
+                    if (private := tuple(each for each in node.addresses if not is_public(each)))
+                )
+                if nodes:
+                    return self._replace(nodes=nodes, is_public=False)
+        return self
 
 
 class _NodeSummary(NamedTuple):
@@ -75,6 +94,7 @@ class _NodeSummary(NamedTuple):
     public_addresses: tuple[str, ...]
     # The value of SITE_LABEL.
     site: str
+    place: NodePlace | None
 
 
 def _without_firewalled(internal: tuple[str, ...]) -> tuple[str, ...]:
@@ -111,6 +131,7 @@ def _summarize(node: core.Node) -> _NodeSummary:
         internal,
         external or _without_firewalled(internal),
         node.metadata.labels.get(SITE_LABEL, ""),
+        guarded_public_place(node),
     )
 
 
@@ -308,7 +329,8 @@ class Proxies:
             elif why:
                 problems.append((0, f"on node {name}: {why}"))
             elif 0 < port < 1 << 16:
-                nodes.append(ProxyNode(name, node.addresses, node.public_addresses, port))
+                place = node.place and node.place._replace(is_alone=len(self._nodes) == 1)
+                nodes.append(ProxyNode(name, node.addresses, node.public_addresses, port, place))
             else:
                 problems.append((0, f"the proxy of node {name} has not reported"))
                 is_known &= self._is_report_overdue(front, name)

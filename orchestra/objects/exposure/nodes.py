@@ -61,3 +61,12 @@ def public_address_of(node: core.Node) -> PublicAddress:
 
 def place_of(node: core.Node, *, is_alone: bool) -> NodePlace:
     return NodePlace(site_names(node), public_address_of(node), is_alone)
+
+
+def guarded_public_place(node: core.Node) -> NodePlace | None:
+    """Returns the place of a public node that keeps things private, as if it were not alone, or else None.
+
+    The status of something that is private at such a node should not point to the node's public address.
+    """
+    place = place_of(node, is_alone=False)
+    return place if place.is_public and PUBLIC_ADDRESS_LABEL in node.metadata.labels else None

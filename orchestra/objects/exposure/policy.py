@@ -9,6 +9,7 @@ from orchestra.objects.exposure.nodes import NodePlace
 from orchestra.objects.exposure.scopes import UNRECORDED, scope_of_cluster, sites_scope
 from orchestra.objects.network.ranges import Network, split
 from orchestra.objects.network.sites import DEFAULT_SITE
+from orchestra.pb import networking
 
 # Each of these annotations stores the field of `Policy` with the same name.
 DEFAULT_SCOPE: Final = "orchestra.dev/default-exposure-scope"
@@ -73,6 +74,11 @@ def policy_of(annotations: Mapping[str, str]) -> Policy | None:
         stored_networks(annotations.get(TRUSTED_NETWORKS, "")),
         stored_networks(annotations.get(ROUTED_NETWORKS, "")),
     )
+
+
+def stored_policy(default: networking.ServiceCIDR | None) -> Policy | None:
+    """Like `policy_of`, for the ServiceCIDR `kubernetes`, which may not be cached yet."""
+    return None if default is None else policy_of(default.metadata.annotations)
 
 
 def stored_networks(text: str) -> tuple[Network, ...]:

@@ -34,6 +34,8 @@ class NodeObserved(NamedTuple):
     address: str
     # None while the node is pending.
     outcome: Outcome | None
+    # Whether the node is public, and keeps the ports from strangers. `address` is then its InternalIP.
+    is_closed: bool = False
 
 
 def has_to_wait(nodes: Sequence[NodeObserved]) -> bool:
@@ -47,8 +49,9 @@ def plan(service: core.Service, nodes: Sequence[NodeObserved], wall_ns: int) -> 
     status = copy_of(service.status)
     status.ClearField("loadBalancer")
     serving = [node for node in nodes if node.outcome == Outcome()]
+    serving = [node for node in serving if not (node.is_closed and is_public(node.address))] or serving
     # Commands print the first few addresses. A public one works for the clients of all sites.
-    serving.sort(key=lambda node: not is_public(node.address))
+    serving.sort(key=lambda node: (not is_public(node.address), node.is_closed))
     host_ip = host_ip_of(service)
     is_one_address = bool(host_ip) and not ip_address(host_ip).is_unspecified
     addresses = (host_ip if is_one_address else node.address for node in serving[:ADDRESSES_MAX])

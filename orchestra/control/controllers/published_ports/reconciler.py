@@ -3,9 +3,9 @@
 The agents' reports are kept only in memory. Each agent repeats its report to a new leader.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_SECOND
@@ -19,13 +19,19 @@ from orchestra.control.controllers.framework.contract import (
     requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
+from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.published_ports.plan import NodeObserved, Outcome, has_to_wait, plan
 from orchestra.control.controllers.published_ports.reports import PortReports
-from orchestra.objects.kinds import NODE, SERVICE
+from orchestra.objects.exposure.defaults import of_published_port
+from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
+from orchestra.objects.exposure.policy import stored_policy
+from orchestra.objects.exposure.verdicts import ObjectExposure, Verdict, decide
+from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.published_ports import ports_condition, ports_id, publishes_ports
+from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core
+from orchestra.pb import core, discovery
 from orchestra.store.informer import latest
 
 # The status stays as it is for this long while reports are missing. Otherwise it would be written twice for
@@ -45,6 +51,22 @@ def _outcomes(encoded_report: bytes) -> Mapping[str, Outcome]:
     }
 
 
+class _ReadyNode(NamedTuple):
+    # Its ExternalIP, or else its InternalIP, which may be an address in the mesh that no client reaches.
+    address: str
+    internal_address: str
+    # See `guarded_public_place`.
+    place: NodePlace | None
+
+
+def _summarize(node: core.Node) -> _ReadyNode:
+    external, internal = (
+        next((each.address for each in node.status.addresses if each.type == kind), "")
+        for kind in ("ExternalIP", "InternalIP")
+    )
+    return _ReadyNode(external or internal, internal, guarded_public_place(node))
+
+
 class PublishedPortsReconciler:
     """Maintains the addresses and the condition PortsPublished of Services."""
 
@@ -55,16 +77,21 @@ class PublishedPortsReconciler:
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._services = context.informers.of(SERVICE)
         self._nodes = context.informers.of(NODE)
-        self.informers = (self._services, self._nodes)
+        self._cidrs = context.informers.of(SERVICE_CIDR)
+        self._slices = context.informers.of(ENDPOINT_SLICE)
+        self._slices.add_index(BY_SERVICE, service_of)
+        self.informers = (self._services, self._nodes, self._cidrs, self._slices)
         # The `ports_id` of each Service with published ports.
         self._ids: dict[Key, str] = {}
-        # By the node's name: the address of each ready node, and the last report of each node.
-        self._ready_nodes: dict[str, str] = {}
+        # By the node's name: each ready node, and the last report of each node.
+        self._ready_nodes: dict[str, _ReadyNode] = {}
         self._reports: dict[str, Mapping[str, Outcome]] = {}
         # For each Service that lacks reports: the monotonic time until which its status stays as it is.
         self._waits_until_ns: dict[Key, int] = {}
         self._nodes.subscribe(self._node_changed)
         self._services.subscribe(self._service_changed)
+        self._cidrs.subscribe(lambda old, new: self._queue_all())
+        self._slices.subscribe(self._slice_changed, replays=False)
         reports.deliver_to(self._record_report)
 
     def all_keys(self) -> list[Key]:
@@ -93,13 +120,36 @@ class PublishedPortsReconciler:
         if new is None:
             self._reports.pop(name, None)
         elif is_ready(new):
-            # An InternalIP may be an address in the mesh between sites, which no client reaches.
-            kinds = ("ExternalIP", "InternalIP")
-            addresses = (each.address for kind in kinds for each in new.status.addresses if each.type == kind)
-            self._ready_nodes[name] = next(addresses, "")
+            self._ready_nodes[name] = _summarize(new)
         if self._ready_nodes.get(name) != before:
-            for key in self._ids:
-                self.queue.add(key)
+            self._queue_all()
+
+    def _queue_all(self) -> None:
+        for key in self._ids:
+            self.queue.add(key)
+
+    def _slice_changed(
+        self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
+    ) -> None:
+        """Follows the pods, because a port may be public only on its pod's node."""
+        for service in service_of(latest(old, new)):
+            namespace, _, name = service.partition("/")
+            if (namespace, name) in self._ids:
+                self.queue.add((namespace, name))
+
+    def _observe(self, key: Key, service: core.Service) -> Iterator[NodeObserved]:
+        policy = stored_policy(self._cidrs.get("", KUBERNETES))
+        exposure = ObjectExposure(service.metadata.annotations).of()
+        slices = self._slices.by_index(BY_SERVICE, "/".join(key))
+        pod_nodes = {endpoint.nodeName for each in slices for endpoint in each.endpoints}
+        for name, node in sorted(self._ready_nodes.items()):
+            is_closed = False
+            if node.place is not None:
+                default = of_published_port(service, has_local_pod=name in pod_nodes)
+                place = node.place._replace(is_alone=len(self._nodes) == 1)
+                is_closed = decide(exposure, default, place, policy) is Verdict.PRIVATE
+            outcome = self._reports.get(name, {}).get(self._ids[key])
+            yield NodeObserved(name, node.internal_address if is_closed else node.address, outcome, is_closed)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Writes a Service's status, and records an Event if a port has become unavailable or available."""
@@ -107,10 +157,7 @@ class PublishedPortsReconciler:
         service = self._services.get(*key)
         if service is None or key not in self._ids:
             return DONE
-        nodes = [
-            NodeObserved(name, address, self._reports.get(name, {}).get(self._ids[key]))
-            for name, address in sorted(self._ready_nodes.items())
-        ]
+        nodes = list(self._observe(key, service))
         cooldown_ns = cooldown_ns_for(len(nodes))
         if has_to_wait(nodes):
             now_ns = self._clock.monotonic_ns()

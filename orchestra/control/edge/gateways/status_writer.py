@@ -47,7 +47,7 @@ from orchestra.control.edge.gateways.plans.programmed import (
     programmed_status,
 )
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.exposure.verdicts import EXPOSURE
+from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import SERVICE, Kind, kind_of
 from orchestra.objects.names import dns_1035_label, label_value
 from orchestra.objects.network.gateways import CLASS, CONTROLLER, GROUP
@@ -249,6 +249,8 @@ class GatewayStatusReconciler:
         proxies = self._edge.proxies
         fronts = (*plan.fronts.values(), *plan.node_fronts.values())
         front_statuses = {front.name: proxies.front_status(front.name) for front in fronts}
+        if plan.resource.exposure_choice == PRIVATE:
+            front_statuses = {name: each.for_private_clients() for name, each in front_statuses.items()}
         now_ns = self._objects.clock.wall_ns()
         # Reports may still be missing, as after a change of leader. A Gateway that is already Programmed
         # keeps its status meanwhile.

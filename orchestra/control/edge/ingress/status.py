@@ -1,21 +1,26 @@
 """Writes the addresses of Ingresses into their status, and their problems into Events.
 
-All Ingresses get the same addresses, which are derived from the nodes that serve the fronts for HTTP and
-HTTPS. When the addresses change, a "sweep" goes through all Ingresses and updates them at a limited rate.
+All Ingresses get the same addresses, except that those which no public node serves to strangers get private
+ones. When the addresses change, a "sweep" goes through all Ingresses and updates them at a limited rate.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
-from ipaddress import ip_address
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, Key, ReconcileResult, key_of
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.front_services import is_front_service
+from orchestra.control.edge.ingress.addresses import (
+    PrivateAddresses,
+    StatusReport,
+    common_report,
+    private_addresses,
+)
 from orchestra.control.edge.ingress.fronts import SERVICE_KEY
 from orchestra.control.edge.ingress.problems import Problem
 from orchestra.control.edge.ingress.translation import (
@@ -24,7 +29,6 @@ from orchestra.control.edge.ingress.translation import (
     Translation,
     source_of,
 )
-from orchestra.control.edge.proxies import FrontStatus
 from orchestra.control.edge.route_table import (
     BYTES_PER_HOSTNAME_MAX,
     RULES_PER_HOSTNAME_MAX,
@@ -32,9 +36,12 @@ from orchestra.control.edge.route_table import (
     RouteConflict,
 )
 from orchestra.control.edge.route_table.explanations import explain_overlap, path_for_message
-from orchestra.objects.kinds import INGRESS, SERVICE
+from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.policy import stored_policy
+from orchestra.objects.exposure.verdicts import Default, Exposure
+from orchestra.objects.kinds import INGRESS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.https import ACME_CHALLENGE_PATH
-from orchestra.objects.network.sites import is_dns_name, is_public
+from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import core, networking
 from orchestra.store.informer import latest
 
@@ -62,63 +69,6 @@ _OVERLAP_REASONS: Final = {
 }
 
 
-class StatusReport(NamedTuple):
-    """The status and the warnings to report: either those common to all Ingresses, or those of one."""
-
-    status: networking.IngressStatus
-    problems: tuple[Problem, ...]
-
-
-def common_report(http: FrontStatus, https: FrontStatus, service: core.Service | None) -> StatusReport:
-    """Returns the status and the warnings that are common to all Ingresses.
-
-    The status has the addresses of the load-balancer Service if it has any, and otherwise those of the nodes
-    that serve both ports. If no node serves both, it has the nodes that serve one. In a cluster with several
-    sites, the public address of a node takes the place of all private addresses.
-    """
-    status = networking.IngressStatus()
-    if not http.nodes and not https.nodes:
-        return StatusReport(status, (Problem("NotServed", f"No node serves Ingresses: {http.why_unserved}"),))
-    problems = tuple(
-        Problem("NotServed", f"No node serves {name}: {each.why_unserved}")
-        for name, each in (("HTTP", http), ("HTTPS", https))
-        if not each.nodes
-    )
-    is_across_sites = http.is_public or https.is_public
-    # The ports on which each node serves HTTP and HTTPS, by the node's `public_addresses`.
-    node_ports: dict[tuple[str, ...], list[int]] = {}
-    for node in (*http.nodes, *https.nodes):
-        if node.public_addresses or not is_across_sites:
-            node_ports.setdefault(node.public_addresses, []).append(node.port)
-    # Nodes have loopback addresses only in a local cluster, which runs entirely on one machine.
-    has_reachable_node = any(
-        is_dns_name(each) or not ip_address(each).is_loopback
-        for addresses in node_ports
-        for each in addresses
-    )
-    if service is not None and has_reachable_node:
-        for each in service.status.loadBalancer.ingress:
-            if not is_across_sites or not each.ip or is_public(each.ip):
-                status.loadBalancer.ingress.add(ip=each.ip or None, hostname=each.hostname or None)
-    if not status.loadBalancer.ingress:
-        # List the nodes with both ports, or if there are none, the nodes with one.
-        required_count = min(max(map(len, node_ports.values())), 2)
-        for addresses, ports in node_ports.items():
-            if len(ports) < required_count:
-                continue
-            for address in addresses:
-                entry = status.loadBalancer.ingress.add()
-                if is_dns_name(address):
-                    entry.hostname = address
-                else:
-                    entry.ip = address
-                # List the ports only if they are not the standard ones.
-                if set(ports) != {80, 443}:
-                    for port in sorted(set(ports)):
-                        entry.ports.add(port=port, protocol="TCP")
-    return StatusReport(status, problems)
-
-
 @dataclass(slots=True)
 class _ServedIngress:
     """The reconciler's state for an Ingress that Orchestra serves."""
@@ -134,6 +84,8 @@ class _ServedIngress:
     is_refused: bool = False
     # The NAMESPACE/NAME of each TLS Secret that it uses.
     certificates: tuple[str, ...] = ()
+    # What decides the exposure of its host names.
+    hosts: frozenset[tuple[Exposure, Default]] = frozenset()
     # False until the nodes have applied its first routes.
     is_applied: bool = False
     # The current problems for which an Event was recorded.
@@ -149,7 +101,8 @@ class IngressStatusReconciler:
         self.queue: WorkQueue[Key] = WorkQueue(rng=edge.context.rng)
         self._ingresses = edge.context.informers.of(INGRESS)
         self._services = edge.context.informers.of(SERVICE)
-        self.informers = (self._ingresses, self._services)
+        self._cidrs = edge.context.informers.of(SERVICE_CIDR)
+        self.informers = (self._ingresses, self._services, self._cidrs)
         self._edge = edge
         self._recorder = edge.context.recorder("ingress-controller")
         self._served: dict[Key, _ServedIngress] = {}
@@ -157,6 +110,7 @@ class IngressStatusReconciler:
         self._untracked: dict[Key, _ServedIngress] = {}
         # The report that is common to all Ingresses. It is None until the nodes have listed their fronts.
         self._common_report: StatusReport | None = None
+        self._private_addresses: PrivateAddresses | None = None
         self._needs_sweep = asyncio.Event()
         # The new Ingresses that wait for the nodes to apply their routes.
         self._new: dict[Key, _ServedIngress] = {}
@@ -170,6 +124,7 @@ class IngressStatusReconciler:
             self._edge.rejections_changed.subscribe(self._rejections_changed),
             self._services.subscribe(self._service_changed),
             self._ingresses.subscribe(self._ingress_changed),
+            self._cidrs.subscribe(lambda old, new: self._update_common_report()),
         ]
 
     def all_keys(self) -> list[Key]:
@@ -192,6 +147,8 @@ class IngressStatusReconciler:
         served.problems = tuple(translation.problems[:_EVENTS_MAX])
         served.is_refused = translation.is_refused
         served.certificates = tuple(each.name for each in translation.routes.certificates)
+        parts = translation.routes.hosts.items()
+        served.hosts = frozenset((part.exposure, defaults.of_host(host.name)) for host, part in parts)
         if served.is_applied:
             self.queue.add(key)
 
@@ -240,17 +197,18 @@ class IngressStatusReconciler:
 
     def _update_common_report(self) -> None:
         """Computes the common report again, and starts a sweep if it has changed."""
-        before = self._common_report
+        before = self._common_report, self._private_addresses
         self._common_report = None
         if self._served:
             http = self._edge.proxies.front_status(HTTP_FRONT)
             https = self._edge.proxies.front_status(HTTPS_FRONT)
             service = self._services.get(*SERVICE_KEY)
             if http.is_known and https.is_known:
-                self._common_report = common_report(
-                    http, https, service if service and is_front_service(service) else None
-                )
-        if self._common_report is not None and self._common_report != before:
+                service = service if service and is_front_service(service) else None
+                policy = stored_policy(self._cidrs.get("", KUBERNETES))
+                self._common_report = common_report(http, https, service)
+                self._private_addresses = private_addresses(http, https, service, policy)
+        if self._common_report is not None and (self._common_report, self._private_addresses) != before:
             self._needs_sweep.set()
             for key in self._awaiting_report:
                 self.queue.add(key)
@@ -314,7 +272,11 @@ class IngressStatusReconciler:
                     Problem("RefusedByProxy", f"The proxy cannot load the Secret {name}: {refusal}")
                 )
         problems += islice(_conflict_problems(source, self._edge.table.conflicts_of(source)), _EVENTS_MAX)
-        status = networking.IngressStatus() if served.is_refused else common.status
+        private = self._private_addresses
+        if served.is_refused:
+            status = networking.IngressStatus()
+        else:
+            status = private.status if private and private.apply_to(served.hosts) else common.status
         return StatusReport(status, tuple(dict.fromkeys(problems)))
 
     async def reconcile(self, key: Key) -> ReconcileResult:

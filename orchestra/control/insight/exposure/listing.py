@@ -19,7 +19,7 @@ from orchestra.objects import kinds
 from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
-from orchestra.objects.exposure.policy import policy_of
+from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
@@ -70,8 +70,7 @@ async def exposure_findings(sources: InsightSources, masters: MastersInfo) -> li
         and public_address_of(node) is not PublicAddress.NONE
     ]
     found = list(findings.old_agent_findings(sorted(old)))
-    default = informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES)
-    policy = None if default is None else policy_of(default.metadata.annotations)
+    policy = stored_policy(informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES))
     if policy is not None and policy.inherited_sites:
         survey = await _Survey.of(sources, masters)
         found += findings.inherited_findings([it async for it in survey.openings() if it.inherited_at])
@@ -112,8 +111,7 @@ class _Survey:
         self._edge = sources.edge()
         self._default = self._informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES)
         self._node_objects = self._informers.of(kinds.NODE).list()
-        policy = None if self._default is None else policy_of(self._default.metadata.annotations)
-        self.nodes = Nodes(self._node_objects, policy)
+        self.nodes = Nodes(self._node_objects, stored_policy(self._default))
 
     @classmethod
     async def of(cls, sources: InsightSources, masters: MastersInfo) -> "_Survey":

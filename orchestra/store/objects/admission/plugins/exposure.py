@@ -8,7 +8,7 @@ from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.exposure import defaults, notices
 from orchestra.objects.exposure.nodes import NodePlace, place_of
-from orchestra.objects.exposure.policy import policy_of
+from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, UNRECORDED, ScopeRecord
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
 from orchestra.objects.generic.templates import template_of
@@ -115,8 +115,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
 
     async def _audience(self, request: Request[ApiObject]) -> notices.Audience | None:
         """Returns None if the cluster has no policy."""
-        default = await self._lookups.get(request, kinds.SERVICE_CIDR, KUBERNETES)
-        policy = None if default is None else policy_of(default.metadata.annotations)
+        policy = stored_policy(await self._lookups.get(request, kinds.SERVICE_CIDR, KUBERNETES))
         if policy is None:
             return None
         public = {name: node for name, node in self._nodes.items() if node.is_public}
