@@ -46,6 +46,17 @@ class ServedByProxy(NamedTuple):
     listening: Mapping[str, tuple[Address, ...]]
 
 
+class RouteName(NamedTuple):
+    """What a route's host name means to one DNS client. `dns/route_names.py` decides whether that applies."""
+
+    # The packed addresses at which the client reaches the proxy. Without any, it gets the usual answer.
+    addresses: tuple[bytes, ...] = ()
+    # Whether one of the name's routes refuses strangers.
+    is_private: bool = False
+    # The DNS names and IP addresses at which the internet reaches the gateway.
+    gateway_hosts: frozenset[str] = frozenset()
+
+
 class NodeRoutes(Protocol):
     """The routes that the node has."""
 
@@ -59,14 +70,15 @@ class ProxyLink:
     """On a node that is no gateway, the callbacks keep their defaults, which do nothing."""
 
     def __init__(self) -> None:
-        # The proxy's manager sets these two. `reconfigure` makes it call `restrictions` again.
+        # The proxy's manager sets these three. `reconfigure` makes it call `restrictions` again.
         self.routes: NodeRoutes | None = None
+        self.has_private_route: Callable[[routes.Host], bool] = lambda host: False
         self.reconfigure: Callable[[], None] = lambda: None
         # None while that is unknown, because the agent has restarted and no master has sent the routes yet.
         self.served: ServedByProxy | None = None
         # The gateway sets these three. See `vpn/route_guard.py`.
         self.restrictions: Callable[[], VpnRestrictions | None] = lambda: None
-        self.resolve: Callable[[str, str], list[bytes] | None] = lambda name, client: None
+        self.resolve: Callable[[str, str], RouteName | None] = lambda name, client: None
         self.served_changed: Callable[[], None] = lambda: None
 
     def confirm(self, served: ServedByProxy) -> None:

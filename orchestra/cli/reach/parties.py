@@ -116,8 +116,6 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
             )
         ends = (end for node in cluster.nodes.values() for end in proxy_and_dns_endpoints(node))
         return Party([end for end in ends if end.role is Role.PROXY] or [PROXY_ENDPOINT])
-    if argument == "vpn" and is_source:
-        return Party([await cluster.vpn_client() or VPN_ENDPOINT])
     if argument == "dns" and not is_source:
         return Party([DNS_ENDPOINT])
     if not ip_problem(argument):
@@ -133,6 +131,9 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
         # The namespace "" means the user's current one.
         _, obj = await object_named(cluster.session, rest, namespace)
     except NotFound:
+        # A pod with this name takes precedence, as in releases without this source.
+        if argument == "vpn" and is_source:
+            return Party([await cluster.vpn_client() or VPN_ENDPOINT])
         if "." not in argument or "/" in argument:
             raise
         raise OrchestraError(

@@ -148,14 +148,14 @@ class Laptop:
     def get(self, address: str, name: str, path: str = "/", port: int = 80) -> str | int:
         """Sends a request for a host name. Returns the body if the status is 200, the status, or 0 on a failure."""
         try:
-            with self.connect(address, port, DEADLINE_SECONDS) as plain:
-                with (
-                    _unverified().wrap_socket(plain, server_hostname=name) if port == 443 else plain as stream
-                ):
-                    stream.sendall(f"GET {path} HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
-                    with http.client.HTTPResponse(stream) as response:
-                        response.begin()
-                        return response.read().decode() if response.status == 200 else response.status
+            with contextlib.ExitStack() as stack:
+                stream = stack.enter_context(self.connect(address, port, DEADLINE_SECONDS))
+                if port == 443:
+                    stream = stack.enter_context(_unverified().wrap_socket(stream, server_hostname=name))
+                stream.sendall(f"GET {path} HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
+                response = stack.enter_context(http.client.HTTPResponse(stream))
+                response.begin()
+                return response.read().decode() if response.status == 200 else response.status
         except OSError:
             return 0
 

@@ -82,10 +82,13 @@ def test_a_client_reaches_only_the_services_of_its_owner(shared: SitesCluster) -
             with shared.in_pod("web"), pytest.raises(TimeoutError):
                 socket.create_connection((laptop.address, 7070), SILENCE_SECONDS)
 
-        name, owner, address, services, _, ago, *_ = command(
+        name, owner, addresses, services, _, ago, *_ = command(
             shared, "vpn", "list", "--no-headers", token=ada
         ).out.split()
-        assert (name, owner, address, services, ago) == ("laptop", "ada", laptop.address, "1", "ago")
+        assert (name, owner, services, ago) == ("laptop", "ada", "1", "ago")
+        assert addresses.split(",") == [
+            each.partition("/")[0] for each in laptop.fields["Address"].split(", ")
+        ]
     shared.cli("vpn", "remove", "phone")
     shared.cli("vpn", "remove", "laptop", "--owner=ada")
     assert vpn_leftovers(shared, "vm") == []
@@ -247,6 +250,8 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
         assert laptop.get(gateway, "a.apps.home.arpa") == 308
         assert laptop.get(gateway, "a.apps.home.arpa", port=443) == served
         assert laptop.is_refused(gateway, 7070)
+        # The same machine is a stranger outside its tunnel.
+        assert laptop.get(shared.network.address("vm"), "shop.home.arpa") == 404
 
         for name in ("shop.home.arpa", "a.apps.home.arpa"):
             assert laptop.resolve(name) == [gateway]

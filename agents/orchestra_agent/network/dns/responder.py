@@ -20,7 +20,7 @@ from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.resolvers import Resolvers
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.zone import Zone, answer_for_route
-from orchestra_agent.network.proxy_link import ProxyLink
+from orchestra_agent.network.proxy_link import ProxyLink, RouteName
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 # The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
@@ -105,13 +105,13 @@ class DnsResponder:
             query.question, limit // _SMALLEST_RECORD_BYTES + 1, namespace
         )
         # A question instead of an answer means that the name is outside of the cluster's zone.
-        route_addresses = None
-        if isinstance(answer, DnsQuestion) and answer.type in _ADDRESS_TYPES:
-            route_addresses = self._proxy_link.resolve(b".".join(answer.name).decode("latin-1"), client)
-            if route_addresses:
-                answer = answer_for_route(answer.name, route_addresses, answer.type)
+        route = None
         if isinstance(answer, DnsQuestion):
             forwarded = answer
+            if forwarded.type in _ADDRESS_TYPES:
+                route = self._proxy_link.resolve(b".".join(forwarded.name).decode("latin-1"), client)
+            if route is not None and route.addresses:
+                return self._forward(query, aliases, forwarded, limit, client, route)
             cached = self._forwarder.cached(forwarded)
             if any(
                 self._zone.is_cluster_name(each.name)
@@ -129,7 +129,7 @@ class DnsResponder:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
         docker_namespaces = set[str]().union(*self._docker_pods.values())
-        if route_addresses is not None or self._namespace_with(query.question, docker_namespaces):
+        if route is not None or self._namespace_with(query.question, docker_namespaces):
             # The reply depends on the client, whereas all clients share the cache.
             return reply
         self._clear_cache_if_full()
@@ -186,7 +186,13 @@ class DnsResponder:
         return [], SERVFAIL, dependencies
 
     def _forward(
-        self, query: Message, aliases: list[RR], question: DnsQuestion, limit: int, client: str
+        self,
+        query: Message,
+        aliases: list[RR],
+        question: DnsQuestion,
+        limit: int,
+        client: str,
+        route: RouteName | None = None,
     ) -> bytes | asyncio.Task[bytes]:
         if not self._quota.take(client):
             # Too many queries are waiting, so reply at once: with an expired cached answer, or with SERVFAIL.
@@ -194,13 +200,27 @@ class DnsResponder:
             return _encode(query, aliases, self._keep_search_going(question, stale), limit)
 
         async def reply() -> bytes:
-            answer = await self._forwarder.resolve(question, client)
+            if route is None:
+                answer = await self._forwarder.resolve(question, client)
+            else:
+                answer = await self._resolve_route(question, route, client)
             return _encode(query, aliases, self._keep_search_going(question, answer), limit)
 
         task = asyncio.create_task(reply())
         self._waiting[task] = client
         task.add_done_callback(lambda done: self._quota.release(self._waiting.pop(done)))
         return task
+
+    async def _resolve_route(self, question: DnsQuestion, route: RouteName, client: str) -> DnsAnswer:
+        # Only the VPN's gateway needs this module.
+        from orchestra_agent.network.dns.route_names import leads_to_proxy
+
+        async def ask(asked: DnsQuestion) -> DnsAnswer:
+            return self._forwarder.cached(asked) or await self._forwarder.resolve(asked, client)
+
+        if await leads_to_proxy(question.name, route, self._catalog.exposure.clients, ask):
+            return answer_for_route(question.name, route.addresses, question.type)
+        return await ask(question)
 
     def _keep_search_going(self, question: DnsQuestion, answer: DnsAnswer) -> DnsAnswer:
         """Replaces SERVFAIL by NXDOMAIN if the name would resolve without its appended search domain.

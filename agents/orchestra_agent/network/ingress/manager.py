@@ -28,6 +28,7 @@ from orchestra_agent.network.ingress.confinement import detect_environment
 from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
 from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, scale_to_zero_backends
 from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, RequestCounters
+from orchestra_agent.network.ingress.haproxy.exposure import private_sources
 from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController, ProxyError
 from orchestra_agent.network.ingress.haproxy.request_log.follower import RecordFollower
 from orchestra_agent.network.ingress.listening import ListeningPorts, listeners
@@ -129,6 +130,7 @@ class IngressManager(Actor):
         network.catalog.subscribe(self._service_changed)
         network.catalog.exposure.on_change.append(self._changed)
         network.proxy_link.routes = self.route_entries
+        network.proxy_link.has_private_route = self._has_private_route
         network.proxy_link.reconfigure = self._changed
 
     def handle(self, orders: wire.Orders, pending: asyncio.Task[None] | None) -> asyncio.Task[None] | None:
@@ -192,7 +194,11 @@ class IngressManager(Actor):
                     async with asyncio.timeout(pause if self.route_entries else None):
                         await self._wake.wait()
 
+    def _has_private_route(self, host: routes.Host) -> bool:
+        return bool(private_sources(host, self._network.catalog.exposure.view))
+
     def _confirm_to_vpn(self) -> None:
+        """Tells the VPN's gateway what the proxy enforces. A failing proxy may have any older settings."""
         if self._failing_since is not None or (self._is_current and self._program is None):
             self._network.proxy_link.confirm(ServedByProxy(None, {}))
         elif self._is_current:

@@ -1,8 +1,8 @@
 """Runs the VPN's gateway on this node: a WireGuard device, and the nftables table that filters its packets.
 
-The device and the table keep working
-while the agent restarts. The gateway fails closed: the table is written before the device is created, and the
-device is deleted if the table cannot be written. `routes.py` covers a table that another program deletes.
+The device and the table keep working while the agent restarts. The gateway fails closed: the table is written
+before the device is created, and the device is deleted if the table cannot be written. `routes.py` covers a
+table that another program deletes, and `route_guard.py` the clients' use of Ingresses and Gateway routes.
 """
 
 import asyncio
@@ -20,6 +20,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux import netlink
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.linux.wireguard import KEY_BYTES, PeerState, WantedPeer
+from orchestra.objects.network.sites import public_host
 from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network import devices
@@ -123,7 +124,8 @@ class VpnGateway(Actor):
         if config is not None and self._config is not None and config.cidr != self._config.cidr:
             self._has_old_range = True
         self._config = config
-        self._policy = None if config is None else RoutePolicy(config)
+        own_host = public_host(self._settings.public_address) if self._settings.public_address else ""
+        self._policy = None if config is None else RoutePolicy(config, own_host)
         self._accesses = None
         self._network.serve_vpn_dns(None if config is None else IPv4Network(config.cidr))
         # A firewall that drops by default already forwards the packets of Services and pods.
@@ -290,9 +292,11 @@ class VpnGateway(Actor):
             await in_thread(devices.remove_vpn, self._names)
             raise
         in_device = await in_thread(self._configure_device, key, content, peers)
-        if demoted := self._guard.demoted(policy):
-            await in_thread(forget_connections, set(demoted), self._guard.entry_addresses())
-        self._guard.set_policy(policy)
+        # An inherited table would let a demoted client connect again before the proxy knows of its loss.
+        if not self._keeps_inherited_table:
+            if demoted := self._guard.demoted(policy):
+                await in_thread(forget_connections, set(demoted), self._guard.entry_addresses())
+            self._guard.set_policy(policy)
         self._peers = [
             pb.PeerState(
                 public_key=peer.public_key,

@@ -16,12 +16,19 @@ from typing import Final, NamedTuple
 
 from orchestra.linux.ip import Ip
 from orchestra.linux.netlink import NETFILTER, Netlink
+from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
 from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network.netfilter import conntrack
-from orchestra_agent.network.proxy_link import UNRESTRICTED, ProxyLink, ServicePort, VpnRestrictions
+from orchestra_agent.network.proxy_link import (
+    UNRESTRICTED,
+    ProxyLink,
+    RouteName,
+    ServicePort,
+    VpnRestrictions,
+)
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.network.vpn.destinations import parse_resource_name
@@ -35,16 +42,19 @@ from orchestra_agent.network.vpn.route_access import (
 )
 from orchestra_agent.network.vpn.table import ProxyPort
 
-_FRONT_SERVICE_LABEL: Final = ("app.kubernetes.io/managed-by", "orchestra-edge")
 _VERSIONS: Final = (4, 6)
 
 
 class RoutePolicy:
-    """The clients and their grants, in the form that the proxy needs."""
+    """The clients and their grants, in the form that the proxy needs.
 
-    def __init__(self, config: pb.GatewayConfig) -> None:
+    `public_host` is the host of the agent's --public-address, or "".
+    """
+
+    def __init__(self, config: pb.GatewayConfig, public_host: str = "") -> None:
         self.cidr = IPv4Network(config.cidr)
-        self.endpoint_host = config.endpoint_host
+        # The DNS names and IP addresses that clients may dial.
+        self.gateway_hosts = frozenset(filter(None, (config.endpoint_host.strip("[]"), public_host)))
         # The grants of each access, by its id, which depends only on them.
         self.accesses: dict[str, frozenset[Grant]] = {}
         ids = []
@@ -82,8 +92,7 @@ class _Resolved(NamedTuple):
 
 
 def _is_front_service(service: core.Service) -> bool:
-    key, value = _FRONT_SERVICE_LABEL
-    return service.metadata.labels.get(key) == value
+    return service.metadata.labels.get(MANAGED_BY) == MANAGER
 
 
 class RouteGuard:
@@ -156,18 +165,16 @@ class RouteGuard:
         resolved = self._current()
         if resolved is None:
             return False
-        return resolved.accesses.get(
-            resolved.restrictions.clients.get(address, ""), RouteAccess()
-        ).is_over_limit
+        access = resolved.accesses.get(resolved.restrictions.clients.get(address, ""))
+        return access is not None and access.is_over_limit
 
     def proxy_ports(self) -> frozenset[ProxyPort]:
         """Returns where clients reach the fronts that the proxy serves."""
-        fronts = (
-            ()
-            if self._link.routes is None or self._link.served is None
-            else self._link.routes.fronts.values()
+        if self._link.routes is None:
+            return frozenset()
+        return frozenset(
+            port for front in self._link.routes.fronts.values() for port in self._ports_of(front)
         )
-        return frozenset(port for front in fronts for port in self._ports_of(front))
 
     def entry_addresses(self) -> set[str]:
         """Returns all addresses at which clients may have connected to the proxy."""
@@ -200,31 +207,37 @@ class RouteGuard:
         resolved = self._current()
         return None if resolved is None else resolved.restrictions
 
-    def _resolve(self, name: str, client: str) -> list[bytes] | None:
-        """Returns the packed addresses of a host name for a DNS client, or None if no route has that name.
-
-        The list is empty if this client is to get the name's usual answer.
-        """
+    def _resolve(self, name: str, client: str) -> RouteName | None:
+        """Returns what a name means to a DNS client, or None if all clients get its usual answer."""
         resolved = self._current()
         if self._policy is None or resolved is None or self._link.routes is None:
             return None
         hosts = resolved.names.most_specific(name)
-        if not hosts or name == self._policy.endpoint_host:
+        # A client that looks its endpoint up again must not get an address inside the tunnel.
+        if not hosts or name in self._policy.gateway_hosts:
             return None
         access = self._policy.clients.get(client)
         if access is None:
-            return []
+            return RouteName()
         if access != UNRESTRICTED:
             hosts = [each for each in hosts if each in resolved.accesses[access].hosts]
-        all_fronts = self._link.routes.fronts
-        fronts = [all_fronts[front] for front, _, _ in sorted(hosts) if front in all_fronts]
+        node_routes = self._link.routes
+        fronts = [node_routes.fronts[front] for front, _, _ in sorted(hosts) if front in node_routes.fronts]
+        return RouteName(
+            tuple(ip.packed for ip in self._common_entry_ips(fronts)),
+            is_private=any(self._link.has_private_route(node_routes.hosts[each]) for each in hosts),
+            gateway_hosts=self._policy.gateway_hosts,
+        )
+
+    def _common_entry_ips(self, fronts: Collection[routes.Front]) -> list[Ip]:
+        """Returns the addresses for a name with routes at these fronts: the gateway's, or one Gateway's."""
         node_ports = {front.port for front in fronts if not front.target_port}
         # The nodes may serve only some ports of a Gateway.
         for front in sorted(fronts, key=lambda each: (each.port in node_ports, each.target_port)):
             if self._link.served is None:
                 # The table and the proxy from before the agent's restart are still at work.
-                return [ip.packed for ip in self._entry_ips(front)]
-            if addresses := [port.ip.packed for port in self._ports_of(front)]:
+                return self._entry_ips(front)
+            if addresses := [port.ip for port in self._ports_of(front)]:
                 return addresses
         return []
 

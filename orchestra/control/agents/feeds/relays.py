@@ -45,6 +45,10 @@ class _Port(NamedTuple):
     number: int
 
 
+# Only a policy's rule for all ports admits the number 0.
+_EVERY_PORT: Final = frozenset(_Port(protocol, 0) for protocol in ("TCP", "UDP", "SCTP"))
+
+
 def _parse(address: str) -> Ip | None:
     try:
         ip = ip_address(address)
@@ -116,6 +120,9 @@ class RelayCheck:
         ports = {_Port(each.protocol, each.port) for each in endpoint_slice.ports if each.port}
         if service is not None and not service.spec.selector:
             ports |= _ports_of(endpoint_slice, service.spec.ports)
+        if service is not None and service.spec.clusterIP == "None" and not service.spec.ports:
+            # The VPN's clients reach every port of such a Service's pods.
+            ports |= _EVERY_PORT
         refusals = {}
         for index, endpoint in enumerate(endpoint_slice.endpoints):
             for address in endpoint.addresses:
@@ -221,8 +228,9 @@ class RelayCheck:
             self._evaluators[pod.namespace] = PolicyEvaluator(self._policies(pod.namespace), (), namespaces)
         if self._evaluators[pod.namespace].admits_namespace(self._namespace, pod, *port, version):
             return ""
+        ports = f"port {port.number}" if port.number else "every port"
         return (
-            f'leads to port {port.number} of a pod in the namespace "{pod.namespace}", whose NetworkPolicies '
+            f'leads to {ports} of a pod in the namespace "{pod.namespace}", whose NetworkPolicies '
             f'do not admit the namespace "{self._namespace}"'
         )
 
