@@ -10,6 +10,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network.vpn.destinations import parse_resource_name, resolve
 from orchestra_agent.network.vpn.gateway import decode_config
+from orchestra_agent.network.vpn.route_guard import RoutePolicy
 
 _CONFIG = pb.GatewayConfig(
     cidr="10.94.0.0/22",
@@ -34,3 +35,4 @@ def vpn_settings(data):
     except (DecodeError, ValueError):
         return
     resolve(config.accesses, {})
+    RoutePolicy(config)

@@ -4,7 +4,7 @@ from ipaddress import ip_network
 
 import pytest
 
-from orchestra.api.grpc.vpn.gateways import choose_cidr, default_node, parse_endpoint
+from orchestra.api.grpc.vpn.gateways import choose_cidr, default_node, parse_endpoint, routes_problem
 from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
 from orchestra.cli.printing.wireguard_config import config_text
 from orchestra.objects.network.sites import UPLINK_ANNOTATION
@@ -57,6 +57,14 @@ def test_the_range_avoids_those_in_use():
     for text in ("10.96.0.0/24", "8.8.8.0/24", "10.1.0.0/8", "10.0.0.0/8", "fd00::/112", "127.0.0.0/24"):
         with pytest.raises(BadRequest):
             choose_cidr(text, [ip_network("10.96.0.0/16")], [])
+
+
+def test_why_clients_reach_no_routes():
+    current = pb.GatewayState(supports_routes=True)
+    assert routes_problem("a", current, ["a"]) == ""
+    assert "does not run the proxy" in routes_problem("a", current, ["b"])
+    assert "too old" in routes_problem("a", pb.GatewayState(), ["a"])
+    assert routes_problem("a", pb.GatewayState(problem="it is down"), []) == ""
 
 
 def test_endpoints():

@@ -17,6 +17,7 @@ import uvloop
 from orchestra_agent.network.dns.server import DnsServer
 from orchestra_agent.network.dns.settings import DnsServerSettings
 from orchestra_agent.network.dns.tcp import framed, read_framed
+from orchestra_agent.network.proxy_link import ProxyLink
 from tests.unit.agents.network.dns.samples import NETWORK, OWN, reply_with, shop
 
 FIRST, SECOND = "127.0.9.2", "127.0.9.3"
@@ -101,7 +102,10 @@ class Stage(AsyncExitStack):
         self.use(FIRST)
         chosen = DnsServerSettings(lambda: self.now, own[0].getsockname()[1], **PATIENT | settings)
         self.docker_pods = {}
-        self.server = DnsServer(self.catalog, NETWORK, self.resolv_conf, chosen, self.docker_pods)
+        self.proxy_link = ProxyLink()
+        self.server = DnsServer(
+            self.catalog, NETWORK, self.resolv_conf, chosen, self.docker_pods, self.proxy_link
+        )
         await self.serve(*own)
         self.push_async_callback(self.stop)
 

@@ -8,6 +8,7 @@ import pytest
 
 from orchestra_agent.network.dns.cache import CACHE_BYTES_MAX, AnswerCache
 from orchestra_agent.network.dns.messages import DnsQuestion, decode
+from orchestra_agent.network.proxy_link import RouteName
 from tests.integration.agents.network.dns.stage import FIRST, SECOND, bound, query_for, short, staged
 from tests.unit.agents.network.dns.samples import OWN, WEB, reply_with
 from tests.waiting import until
@@ -42,6 +43,19 @@ async def test_records_pass_unchanged(stage, record):
     for tcp in (False, False, True):
         assert await stage.short(NAME, type_, tcp=tcp) == [data]
     assert stage.first.heard.qsize() == 1
+
+
+@pytest.mark.parametrize(("usual", "expected"), [("192.168.1.5", "10.94.0.1"), ("192.0.2.1", "192.0.2.1")])
+@staged()
+async def test_only_a_vpn_client_gets_the_proxys_address_for_a_route(stage, usual, expected):
+    laptop = "127.0.9.7"
+    route = RouteName((bytes([10, 94, 0, 1]),), is_private=True)
+    stage.proxy_link.resolve = lambda name, client: route if client == laptop else RouteName()
+    stage.first.says(f"A {usual}")
+    # All clients share the cache of replies, which the second round would fill.
+    for _ in range(3):
+        assert await stage.short("shop.example.org") == [usual]
+        assert await stage.short("shop.example.org", source=laptop) == [expected]
 
 
 @staged()

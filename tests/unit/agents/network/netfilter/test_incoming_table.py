@@ -1,7 +1,5 @@
 """From the output of `iptables -S` to the nftables rules for the cluster's ports."""
 
-import re
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,6 +11,7 @@ from orchestra_agent.network.netfilter.incoming_table import (
 )
 from orchestra_agent.network.netfilter.iptables_rules import parse_chains
 from tests.unit.agents.network.samples import LAYOUT
+from tests.unit.fuzz.iptables_listings import UFW, iptables_listings
 
 WEB = (6, 8081)
 DENY_WEB = "-A INPUT -p tcp -m tcp --dport 8081 -j DROP"
@@ -76,6 +75,17 @@ def test_defaults_and_rules_for_other_packets_close_nothing(listing):
     assert unapplied_rules(chains_of(listing), [WEB]) == {}
 
 
+@pytest.mark.parametrize("version", [4, 6])
+def test_of_a_real_ufw_only_the_users_rules_deny(version):
+    listing = "; ".join(UFW[version])
+    assert denials(listing, version) == [
+        f"{TCP_PORT} 8081 drop",
+        "meta l4proto 17 ct original proto-dst 8081 drop",
+        "meta l4proto 17 ct original proto-dst 8082 reject",
+    ]
+    assert unapplied_rules(chains_of(listing, version), [WEB, (17, 8082), (6, 445)]) == {}
+
+
 def test_a_drop_is_explicit_only_by_way_of_a_specific_jump():
     table = table_of("-A INPUT -s 2001:db8::/32 -j out; -A INPUT -j out; -A out -j DROP", version=6)
     assert table.splitlines()[1:10] == [
@@ -126,15 +136,6 @@ _LINES = st.tuples(
 ).map(" ".join)
 
 
-@given(st.lists(_LINES, max_size=8), st.sampled_from([4, 6]))
-def test_no_listing_breaks_the_parser_or_gets_its_own_syntax_into_the_table(listing, version):
-    chains = parse_chains([*listing, DENY_WEB], version)
-    assert has_unknown_rules(chains) or not unapplied_rules(chains, [WEB])
-    try:
-        table = incoming_table("t", LAYOUT.names, LAYOUT.family(version), chains, ())
-    except ValueError as error:
-        table = ""
-        reason = str(error)
-        assert "nested" in reason
-    for line in table.partition("chain translated")[0].splitlines()[1:]:
-        assert re.fullmatch(r'chain \w+ \{|\}|([\w .:/!=-]|"[\w.@-]+\*?"|\{ [0-9, -]+ \})+', line, re.ASCII)
+@given(st.lists(_LINES, max_size=8))
+def test_no_listing_breaks_the_parser_or_gets_its_own_syntax_into_the_table(listing):
+    iptables_listings("\n".join(listing).encode())

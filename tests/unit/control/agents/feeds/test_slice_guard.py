@@ -167,6 +167,14 @@ async def test_labels_and_detours_do_not_get_a_slice_through():
         assert not await cluster.has_endpoint("misnamed")
 
 
+@pytest.mark.parametrize(("address", "passes"), [(VAULT, False), ("10.244.1.6", True), ("10.244.1.7", True)])
+async def test_a_headless_service_without_ports_leads_to_every_port(address, passes):
+    async with tenants() as cluster:
+        assert await cluster.passes(endpoint_slice("tenant/all", address, 9090))
+        await cluster.leader.create(service("tenant/all", "[]", clusterIP="None"))
+        assert await cluster.has_endpoint("all") == passes
+
+
 async def test_a_gateways_slice_leads_where_its_backend_may():
     async with tenants() as cluster:
         for backend, passes in (("bank", True), ("tenant", False)):

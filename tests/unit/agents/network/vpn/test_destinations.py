@@ -77,6 +77,28 @@ def test_a_headless_service_gives_only_addresses_of_pods():
     assert [(str(each.ip), each.port) for each in port.destinations] == [("10.244.2.5", 8080)]
 
 
+@pytest.mark.parametrize(
+    ("name", "reached"),
+    [
+        ("photos", {(0, 0)}),
+        ("photos:81", {(6, 81), (17, 81), (132, 81)}),
+        ("photos:http", set()),
+        ("photos:0", set()),
+        ("photos:65536", set()),
+        ("photos:", set()),
+    ],
+)
+def test_a_headless_service_without_ports_gives_every_port_unless_the_grant_names_one(name, reached):
+    slices = [
+        discovery.EndpointSlice(endpoints=[{"addresses": ["10.244.2.5"]}, {"addresses": ["192.168.1.1"]}])
+    ]
+    ports = ports_of(core.Service(spec={"clusterIP": "None"}), slices, FAMILIES)
+    (resolved,) = resolve([access("a", name)], {("a", "photos"): ports})
+    assert {(str(ip), *port) for ip, *port in resolved.destinations} == {
+        ("10.244.2.5", *each) for each in reached
+    }
+
+
 def test_an_access_beyond_the_limits_gets_nothing_and_leaves_the_others_working():
     crowded = SERVICES | {("big", "big"): SERVICES["a", "web"] * (DESTINATIONS_MAX // 2)}
     big, small = resolve([access("big"), access("b")], crowded)
