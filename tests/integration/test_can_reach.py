@@ -50,6 +50,7 @@ def objects():
     others = (pod("ops/monitor", "", "10.1.1.9"), pod("default/old-db", "app=db", "10.1.3.5", "n3"), on_host)
     return (
         *(node(1), node(2), node(3, "nft is missing"), namespace("ops"), db, *web, *others),
+        pod("ops/vpn", "", "10.1.1.10"),
         *(
             *service("db", 5000, 5432, 30432, [db]),
             *service("web", 80, 8080, ready=web),
@@ -89,6 +90,9 @@ CASES = {
     "web-5 dns 53/tcp": ("no", "Egress:   dropped"),
     "web-5 203.0.113.1 443": ("no", "but 203.0.113.1 belongs to no pod, so only an ipBlock can match it"),
     "proxy svc/web 80": ("yes", "port 8080/TCP"),
+    "vpn svc/web 80": ("no", "only if it names app.kubernetes.io/name=orchestra-vpn"),
+    "vpn ops/monitor 80": ("yes", "a client of the VPN"),
+    "vpn ops/monitor 80 -n ops": ("yes", "pod ops/vpn"),
     "node/n1 web-5 1": ("yes", "a node always reaches its own pods"),
     "on-host db 5432": ("no", "Pod default/on-host is in its node's network"),
     "198.51.100.200 10.1.2.5 5432": ("no", "but 198.51.100.200 is in the exception 198.51.100.128/25"),

@@ -131,7 +131,7 @@ async def resolve_party(cluster: ReachabilityReader, argument: str, *, is_source
         # The namespace "" means the user's current one.
         _, obj = await object_named(cluster.session, rest, namespace)
     except NotFound:
-        # A pod with this name takes precedence, as in releases without this source.
+        # A pod with this name takes precedence.
         if argument == "vpn" and is_source:
             return Party([await cluster.vpn_client() or VPN_ENDPOINT])
         if "." not in argument or "/" in argument:

@@ -219,7 +219,7 @@ def run_web_app(cluster: SitesCluster, app: str, node: str) -> None:
     cluster.apply(pod, service(app, app))
 
 
-def ingress(name: str, host: str, services: dict[str, str], **spec: Any) -> dict[str, Any]:
+def ingress(name: str, host: str, services: dict[str, str]) -> dict[str, Any]:
     """Returns an Ingress. `services` has the Service of each path."""
     paths = [
         {"path": path, "pathType": "Prefix", "backend": {"service": {"name": each, "port": {"name": "main"}}}}
@@ -229,7 +229,7 @@ def ingress(name: str, host: str, services: dict[str, str], **spec: Any) -> dict
         "apiVersion": "networking.k8s.io/v1",
         "kind": "Ingress",
         "metadata": {"name": name},
-        "spec": {"rules": [{"host": host, "http": {"paths": paths}}], **spec},
+        "spec": {"rules": [{"host": host, "http": {"paths": paths}}]},
     }
 
 

@@ -227,10 +227,12 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
     run_web_app(shared, "shop", "pi")
     run_web_app(shared, "vault", "vm")
     listeners = [{"name": "own", "port": 8000, "protocol": "HTTP"}]
+    wildcard = ingress("any", "*.apps.home.arpa", {"/": "shop"})
+    wildcard["metadata"]["annotations"] = {"nginx.ingress.kubernetes.io/force-ssl-redirect": "true"}
     to_shop = [{"backendRefs": [{"name": "shop", "port": 80}]}]
     shared.apply(
         ingress("shop", "shop.home.arpa", {"/": "shop", "/admin": "vault"}),
-        ingress("any", "*.apps.home.arpa", {"/": "shop"}, tls=[{"hosts": ["*.apps.home.arpa"]}]),
+        wildcard,
         ingress("vault", "vault.apps.home.arpa", {"/": "vault"}),
         # The nodes do not serve this port, so only the Gateway's own address has it.
         _gateway_api("Gateway", "own", gatewayClassName="orchestra", listeners=listeners),
@@ -274,8 +276,12 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
             shared.stop("vm")
             assert laptop.get(gateway, "shop.home.arpa") == served
             shared.start_agent("vm")
-            while command(shared, "vpn", "gateway").code:
+
+            def is_back() -> bool:
                 assert laptop.get(gateway, "vault.apps.home.arpa") in (404, 0)
+                return not command(shared, "vpn", "gateway").code
+
+            until(is_back)
             assert echoes(tunnel)
 
             # A proxy that cannot learn of a lost grant is out of that client's reach.

@@ -1,6 +1,6 @@
 """Decides whether a client of the VPN gets the proxy's address for the host name of a route.
 
-Whoever can create a route chooses its name. So the gateway never takes a name that public DNS gives to
+A route's author chooses its host name freely. So the gateway never takes a name that public DNS gives to
 another machine. Otherwise any namespace could capture its administrators' traffic to the internet.
 """
 

@@ -123,7 +123,7 @@ class _Translator:
         if depth > _DEPTH_MAX:
             raise ValueError(f"its chains are nested more than {_DEPTH_MAX} deep")
         if copy not in self._names:
-            body = []
+            body: list[str] = []
             for rule in _effective_rules(self._chains, copy.chain):
                 if verdict := self._verdict(rule, copy, depth):
                     body += (" ".join((*matches, verdict)) for matches in self._matches(rule))

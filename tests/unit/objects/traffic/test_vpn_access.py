@@ -42,6 +42,7 @@ def test_the_added_rules_and_the_verdicts_admit_clients_only_by_their_label(peer
     for source in SOURCES:
         client = replace(VPN_ENDPOINT, addresses=(source,))
         assert as_compiled.between(source, "10.244.2.5", "TCP", 80).passes == admits
-        assert as_explained.verdict(PolicyConnection(client, pod_endpoint(web), "TCP", 80, 4)).passes == admits
+        connection = PolicyConnection(client, pod_endpoint(web), "TCP", 80, 4)
+        assert as_explained.verdict(connection).passes == admits
         assert not as_compiled.between(source, "10.244.2.5", "TCP", 81).passes
     assert not as_compiled.between("10.244.1.2", "10.244.2.5", "TCP", 80).passes
