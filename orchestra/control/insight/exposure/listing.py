@@ -1,6 +1,6 @@
 """Reads the leader's caches, and builds the list of openings for a caller or for the overview."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Final
 
 from orchestra import __version__
@@ -33,6 +33,8 @@ from orchestra.security.auth.model import Attributes
 
 OPENINGS_MAX: Final = 10_000
 _KINDS: Final = (kinds.NODE, kinds.SERVICE_CIDR, kinds.SERVICE, kinds.ENDPOINT_SLICE, kinds.POD)
+# The openings of any other built-in kind come from pods.
+_LISTED_KINDS: Final[Mapping[str, Kind]] = {"Ingress": kinds.INGRESS, "Service": kinds.SERVICE}
 
 
 async def list_exposure(sources: InsightSources, masters: MastersInfo) -> pb.ExposureResponse:
@@ -81,15 +83,13 @@ async def _may_see(permissions: CallerPermissions, opening: pb.Opening) -> bool:
     if not opening.namespace:
         return True
     ref = opening.ref
-    if opening.type == pb.Opening.HOST and ref.group == GATEWAY_GROUP:
-        group, resource = ref.group, f"{ref.kind.lower()}s"
+    if ref.group == GATEWAY_GROUP:
+        everywhere = Attributes("list", ref.group, f"{ref.kind.lower()}s")
     else:
-        own_kinds: dict[str, Kind] = {"Ingress": kinds.INGRESS, "Service": kinds.SERVICE}
-        kind = own_kinds.get(ref.kind, kinds.POD)
-        group, resource = kind.group, kind.plural
+        everywhere = listing(_LISTED_KINDS.get(ref.kind, kinds.POD))
     # The first question has one answer for all namespaces.
-    return await permissions.has(Attributes("list", group, resource)) or await permissions.has(
-        Attributes("list", group, resource, opening.namespace)
+    return await permissions.has(everywhere) or await permissions.has(
+        everywhere._replace(namespace=opening.namespace)
     )
 
 
