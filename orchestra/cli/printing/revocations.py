@@ -14,6 +14,11 @@ _APPLICATION_SESSIONS: Final = (
 )
 
 
+def shown_name(user: Credential) -> str:
+    """Returns a user's name for a terminal. A provider's user may have chosen one with control characters."""
+    return user.name if user.name.isprintable() else ascii(user.name)
+
+
 def removal_lines(holder: str, name: str, revocation: Revocation) -> Iterator[str]:
     """Yields a line for each thing that was revoked together with the holder."""
     for each in revocation.credentials:
@@ -22,7 +27,7 @@ def removal_lines(holder: str, name: str, revocation: Revocation) -> Iterator[st
         elif each.type == Credential.NODE and holder == "master":
             yield f"node/{each.name} revoked"
         elif each.type == Credential.PROVIDER_USER and each.name != name:
-            yield f"user/{each.name} revoked: it is another name of the same account"
+            yield f"user/{shown_name(each)} revoked: it is another name of the same account"
         elif each.type == Credential.VPN_CLIENT:
             # The ID is vpn-client/NAME/OWNER.
             yield f"vpnclient/{each.id.split('/')[1]} removed"
@@ -71,7 +76,7 @@ def _user_notes(name: str, revocation: Revocation) -> Iterator[str]:
         return
     yield (
         "The user's ID tokens, refresh tokens, dashboard sessions and open requests have ended, and so have "
-        "the tokens from the user's `create token`. Nodes' kubelet ports follow within five minutes."
+        "the tokens from the user's `create token`. Nodes' kubelet ports follow within two minutes."
     )
     yield (
         "What the user has created stays, such as pods and role bindings. Change the Secrets that the user "

@@ -9,14 +9,14 @@ import math
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import NotFound, NotSupported, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
-from orchestra.cli.printing.revocations import admission_notes, notes, removal_lines
+from orchestra.cli.printing.revocations import admission_notes, notes, removal_lines, shown_name
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.context_writing import config_text
@@ -120,9 +120,7 @@ async def _list_users(session: Session) -> int:
             rows.append([each.name, ",".join(each.groups) or "<none>", expires, age, state])
         else:
             state = "revoked" if each.provider_user.revocation.is_in_force else "active"
-            # The provider chooses the name, which must not control the terminal.
-            name = each.name if each.name.isprintable() else ascii(each.name)
-            rows.append([name, "<provider>", "<provider>", age, state])
+            rows.append([shown_name(each), "<provider>", "<provider>", age, state])
     if all(each.type == Credential.USER for each, _, _ in listed):
         return _print_table(session, "users", "NAME GROUPS EXPIRES AGE", [row[:-1] for row in rows])
     return _print_table(session, "users", "NAME GROUPS EXPIRES AGE STATUS", rows)
@@ -208,7 +206,9 @@ async def _revoke(subject_type: Any, session: Session) -> int:
     return status
 
 
-async def _revocation(session: Session, holder: Any, name: str) -> Revocation:
+async def _revocation(
+    session: Session, holder: Literal["token", "user", "node", "master"], name: str
+) -> Revocation:
     """Revokes one holder, as far as the master's release can."""
     client = session.client
     force = holder == "user" and session.options.force
@@ -251,7 +251,7 @@ async def _admit_users(session: Session) -> int:
                 "this master cannot admit users: it runs an earlier release, or the cluster is open"
             ) from None
         for record in records:
-            session.print_line(f"user/{record.name} admitted")
+            session.print_line(f"user/{shown_name(record)} admitted")
     for line in admission_notes():
         session.print_line(line)
     return 0

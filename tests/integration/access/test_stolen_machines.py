@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import sys
 
 import pytest
 
@@ -21,10 +22,24 @@ from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.certificates import authority_certificate, issue_certificate
 from orchestra.security.pki.keys import new_key, public_key_of
+from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
+from orchestra_agent.masters.identity.node_identity import run_join_process
 from tests.integration.access.secure_master import secure_master
 from tests.unit.control.edge.ingress.signing_in import dashboard, protected
 from tests.unit.store import samples
 from tests.waiting import until
+
+# Passes one connection on to the master's port, as NAT does: the master cannot tell which process has called.
+RELAY = """
+import select, socket, sys
+from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
+tag_as_relay(is_relay=True)
+listener = socket.create_server(("127.0.0.2", int(sys.argv[1])))
+print(flush=True)
+client, master = listener.accept()[0], socket.create_connection(("127.0.0.1", int(sys.argv[1])))
+while data := (ready := select.select([client, master], [], [])[0][0]).recv(65536):
+    (master if ready is client else client).sendall(data)
+"""
 
 
 async def session(master, credentials, name, **more):
@@ -246,8 +261,25 @@ async def test_a_join_token_gets_a_masters_name_only_if_it_was_made_for_it(tmp_p
             await master.node(name, await join_token(master), key)
 
 
-async def test_a_join_token_gets_a_masters_name_on_that_masters_machine(master):
-    await master.node("m1", await join_token(master))
+async def test_an_agent_behind_nat_gets_a_masters_name_on_that_masters_machine(
+    master, tmp_path_factory, caplog
+):
+    port = master.address.rpartition(":")[2]
+    join_string = (await master.owner.create_join_token()).join_string
+    data_dir = str(tmp_path_factory.mktemp("agent"))
+    relay = await asyncio.create_subprocess_exec(
+        sys.executable, "-c", RELAY, port, stdout=asyncio.subprocess.PIPE
+    )
+    try:
+        assert await relay.stdout.readline()
+        arguments = JoinArguments(data_dir, "m1", f"127.0.0.2:{port}", join_string, "", only_own_master=False)
+        assert await run_join_process(arguments) == (JoinExitCode.JOINED, "")
+    finally:
+        if relay.returncode is None:
+            relay.kill()
+        await relay.communicate()
+    # The call through the relay was refused.
+    assert "refused a call" in caplog.text
 
 
 async def test_revoking_a_machine_replaces_the_session_keys_that_it_knew(master):

@@ -176,11 +176,11 @@ async def test_a_revoked_user_is_refused_everywhere_until_she_is_admitted(site, 
 
     # Keycloak still has her session and her offline token, and neither gets her in again.
     await site.run("user admit leaver@example.com")
-    assert (await laptop.login("login --port 0", "")).code == 1
+    assert "sign out at the provider" in (await laptop.login("login --port 0", "")).err
     laptop.login_file.write_text(revoked_login)
-    assert (await laptop.orchestra("get secrets")).code == 1
+    assert "before being admitted again" in (await laptop.orchestra("get secrets")).err
     laptop.let_token_expire()
-    assert (await laptop.orchestra("get secrets")).code == 1
+    assert "before" in (await laptop.orchestra("get secrets")).err
 
     await page.context.clear_cookies()
     await log_in_command(site, laptop, "leaver")

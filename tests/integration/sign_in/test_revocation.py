@@ -103,11 +103,12 @@ async def test_only_a_known_name_is_revoked_and_it_stays_so_after_a_restart(prov
     renamed = provider.token("bob", email="robert@example.com")
     async with secure_master(tmp_path / "m1") as master:
         await master.good(f"sign-in enable {provider.enable_flags}")
-        for token in (provider.token("bob"), renamed):
+        for token in (provider.token("bob"), renamed, provider.token("bob", email="bob\x1b[2J@example.com")):
             await whoami(master, token)
         for name in ("Bob@example.com", "bob", f"oidc:{BOB}", "bob@exampel.com", f"'{BOB} '"):
             code, out, err = await master.run(f"user revoke {name}")
             assert (code, out, f'did you mean "{BOB}"' in err, "--force" in err) == (1, "", True, True), err
+            assert "\x1b" not in err
         for line, why in {
             f"user admit {BOB}": "is not revoked",
             "user admit nobody": "no revoked user",
@@ -116,9 +117,9 @@ async def test_only_a_known_name_is_revoked_and_it_stays_so_after_a_restart(prov
         }.items():
             code, out, err = await master.run(line)
             assert (code != 0, out, why in err) == (True, "", True), err
-        assert "user/robert@example.com revoked: it is another name" in await master.good(
-            f"user revoke {BOB}"
-        )
+        printed = await master.good(f"user revoke {BOB}")
+        assert "user/robert@example.com revoked: it is another name" in printed
+        assert r"user/'bob\x1b[2J@example.com' revoked" in printed
         assert "check its spelling" in await master.good("revoke user/ann@example.com --force")
 
         # A name with stored credentials can be used again, unless a provider's user has it.

@@ -4,6 +4,7 @@ import base64
 import json
 from urllib.parse import parse_qsl, urlsplit
 
+import aiohttp
 import pytest
 
 from orchestra.api.rest.dashboard.sign_in import named_groups
@@ -133,6 +134,14 @@ async def test_entra_ids_groups_overage_is_explained(master, provider):
         await user_of(master, token)
     await provider.update()
     assert "/graph" not in provider.requests
+
+
+async def test_a_token_with_999_groups_fits_into_a_request_of_http_1(master, provider):
+    await master.good(f"sign-in enable {provider.enable_flags}")
+    token = provider.token("ann", groups=[f"{number:036}" for number in range(999)])
+    headers = {"authorization": f"Bearer {token}"}
+    async with aiohttp.request("GET", f"http://{master.address}/api", headers=headers) as response:
+        assert response.status == 200
 
 
 async def test_a_cookie_gets_the_groups_that_routes_name_and_first_those_of_its_host(

@@ -12,7 +12,7 @@ from joserfc.jwk import ECKey, RSAKey
 from orchestra.base.errors import Unauthorized, UsageError
 from orchestra.cli.sign_in.flows import redirect_query
 from orchestra.objects.cel import CostBudget, OutOfBudget
-from orchestra.security.access.oidc import signatures
+from orchestra.security.access.oidc import signatures, user_info
 from orchestra.security.access.oidc.claims import ClaimMapper
 from orchestra.security.access.oidc.configuration import with_file_content
 from orchestra.security.access.oidc.discovery import parse_discovery
@@ -50,6 +50,7 @@ _KEY_SET = {"keys": [key.as_dict(private=False) for key in (_KEY, RSAKey.generat
 _KEYS = signatures.parse_key_set(_KEY_SET)
 _HEADER, _PAYLOAD, _SIGNATURE = jwt.encode({"alg": "ES256", "kid": "k"}, _CLAIMS, _KEY).split(".")
 _TOKEN = signatures.parse_token(f"{_HEADER}.{_PAYLOAD}.{_SIGNATURE}")
+_APPENDED = {"groups": ["b"]}
 
 
 @cache
@@ -80,6 +81,12 @@ def id_tokens(data):
             json.dumps(user, ensure_ascii=False).encode()
 
 
+def appended_claims(data):
+    """Only the claims that a master has signed are accepted."""
+    with suppress(Unauthorized):
+        assert user_info.appended_claims(data.decode(errors="replace"), [b"key"]) in ({}, _APPENDED)
+
+
 def provider_documents(data):
     redirect_query(data, "state")
     if (document := json_object(data)) is not None:
@@ -103,6 +110,7 @@ def authentication_files(data):
 _DISCOVERY = {"issuer": "https://a.example", "jwks_uri": "https://[::1]:443/k", "scopes_supported": ["a"]}
 SEEDS = (
     (id_tokens, [_TOKEN.text.encode(), json.dumps(_CLAIMS).encode(), b'{"alg":"RS256","kid":"k","typ":"a","x5c":[],"jwk":{}}']),
+    (appended_claims, [user_info.append_claims("a.b.c", _APPENDED, [b"key"]).encode()]),
     (provider_documents, [json.dumps(_KEY_SET).encode(), json.dumps(_DISCOVERY).encode(), b"GET /?state=state&code=a HTTP/1.1"]),
     (authentication_files, [_FILE]),
 )  # fmt: skip

@@ -40,8 +40,9 @@ log = get_logger("rpc")
 _IDLE_SECONDS: Final = 120
 # The request line may be long, because its query can hold the command of `kubectl exec`, or a label selector.
 _LINE_BYTES_MAX: Final = 256 << 10
-# The longest header field, which may be an ID token with many groups.
-_FIELD_BYTES_MAX: Final = 128 << 10
+# The longest header field, which has room for an ID token with 1,000 UUIDs as groups. aiohttp limits only the
+# number of fields, so this also bounds what a caller without credentials can make it buffer.
+_FIELD_BYTES_MAX: Final = 64 << 10
 # The size of a read from a connection that has switched to another protocol.
 _CHUNK_BYTES: Final = 1 << 18
 # How long closing a WebSocket waits for the client's Close frame.

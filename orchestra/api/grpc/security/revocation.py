@@ -93,7 +93,9 @@ class Revoker:
 
     async def _revoke_user(self, request: pb.RevokeRequest, result: pb.Revocation) -> None:
         await self._gate.provider_users.flush()
-        revoked = await revoke_user(self._cache, request.user, force=request.force)
+        revoked = await revoke_user(
+            self._cache, request.user, has_provider=result.has_sign_in, force=request.force
+        )
         result.credentials.extend(revoked)
         if any(each.type == Credential.PROVIDER_USER for each in revoked):
             result.older_masters[:] = trusts.masters_without_user_revocation(
@@ -144,7 +146,7 @@ class Revoker:
         await self._replace_session_keys(result, with_master_key=True)
 
     def _nodes_of_master(self, name: str) -> set[str]:
-        """Returns the names of the nodes that are on a master's machine, as far as the cluster knows."""
+        """Returns the names of the nodes on a master's machine. A former master's addresses are unknown."""
         hosts = {each: canonical_set(master.hosts) for each, master in self._gate.keys.trust.masters.items()}
         own_hosts = hosts.pop(name, set()).difference(hosts, *hosts.values())
         nodes = {name}

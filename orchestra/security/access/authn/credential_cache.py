@@ -148,7 +148,7 @@ class CredentialCache:
 
     def _apply_credential(self, kv: KeyValue) -> None:
         id_ = kv.key.removeprefix(store_layout.CREDENTIALS).decode(errors="replace")
-        was_session = id_ in self.by_id and self.by_id[id_].HasField("session")
+        old = self.by_id.get(id_, pb.Credential())
         self._set(id_, None)
         # The watch event of a deletion has an empty value.
         if kv.value:
@@ -157,9 +157,9 @@ class CredentialCache:
             if new.session.provider.next_renewal_seconds or new.provider_user.HasField("revocation"):
                 # Connections have cached a session's expiry and groups, and that an ID token is valid.
                 self.on_session_end()
-        elif was_session:
+        elif old.HasField("session"):
             self.on_session_end()
-        else:
+        elif old.type != pb.Credential.PROVIDER_USER:
             self.on_removal()
 
     def _set(self, id_: str, new: pb.Credential | None) -> None:

@@ -11,6 +11,7 @@ with it the user name.
 
 import asyncio
 import hashlib
+import shlex
 from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
@@ -104,7 +105,9 @@ def check_not_revoked(cache: CredentialCache, name: str) -> None:
 
 
 def _revoked(name: str) -> Revoked:
-    return Revoked(f'the user "{name}" is revoked, until an administrator runs `orchestra user admit {name}`')
+    # A user may choose a name with a shell's special characters, and the administrator may paste the command.
+    command = f"orchestra user admit {shlex.quote(name)}"
+    return Revoked(f'the user "{name}" is revoked, until an administrator runs `{command}`')
 
 
 def check_requester(cache: CredentialCache, requester: str, issued_seconds: int) -> None:

@@ -19,11 +19,13 @@ _NAME_CHARS_MAX: Final = 1024
 _SUGGESTIONS_MAX: Final = 3
 
 
-async def revoke_user(cache: CredentialCache, name: str, *, force: bool) -> list[Credential]:
+async def revoke_user(
+    cache: CredentialCache, name: str, *, has_provider: bool, force: bool
+) -> list[Credential]:
     """Removes a user's credentials, sessions and VPN clients, and refuses the user's ID tokens from now on.
 
-    It returns the records of a provider's user, followed by what it has removed. With `force`, the name need
-    not be known. Raises: NotFound, ApiError.
+    It returns the records of a provider's user, followed by what it has removed. `has_provider` says whether
+    the cluster has a sign-in provider. With `force`, the name need not be known. Raises: NotFound, ApiError.
     """
     if force and not (0 < len(name) <= _NAME_CHARS_MAX and name.isprintable()):
         raise BadRequest(f"a name has 1 to {_NAME_CHARS_MAX} printable characters, got {name[:64]!r}")
@@ -31,12 +33,11 @@ async def revoke_user(cache: CredentialCache, name: str, *, force: bool) -> list
         raise BadRequest('names that begin with "system:" belong to the cluster\'s own components')
 
     def plan() -> CredentialChange:
-        now = cache.now_seconds()
         found = with_aliases(cache, name)[:_ALIASES_MAX]
-        if not found and (force or _has_signed_in(cache, name)):
-            found = [new_record(name, now)]
-            found[0].provider_user.revocation.is_in_force = True
-            return CredentialManager(cache).plan_addition(found[0], ())
+        if not found and (force or (has_provider and _may_have_signed_in(cache, name))):
+            new = new_record(name, cache.now_seconds())
+            new.provider_user.revocation.is_in_force = True
+            return CredentialManager(cache).plan_addition(new, ())
         revoked: list[Credential] = [copy_of(each) for each in found]
         for record in revoked:
             record.provider_user.revocation.is_in_force = True
@@ -87,8 +88,8 @@ async def _remove_owned(cache: CredentialCache, names: Collection[str]) -> list[
     )
 
 
-def _has_signed_in(cache: CredentialCache, name: str) -> bool:
-    """Whether a user without a record has a session or a VPN client that stems from a provider's token."""
+def _may_have_signed_in(cache: CredentialCache, name: str) -> bool:
+    """Whether a user without a record has a session or a VPN client that may stem from a provider's token."""
     return any(
         each.session.HasField("provider")
         or (each.type == Credential.VPN_CLIENT and Client.FromString(each.vpn).has_external_owner)
@@ -102,7 +103,7 @@ def _advice(name: str, known: Collection[str]) -> str:
     import difflib
 
     typed = name[:_NAME_CHARS_MAX].strip().casefold()
-    by_folded = {each.casefold(): each for each in sorted(known)}
+    by_folded = {each.casefold(): each for each in sorted(known) if each.isprintable()}
     similar = [each for each in by_folded if typed and (typed in each or each in typed)]
     similar = sorted(similar, key=lambda each: abs(len(each) - len(typed)))
     similar = similar or difflib.get_close_matches(typed, by_folded, _SUGGESTIONS_MAX, cutoff=0.85)

@@ -248,7 +248,7 @@ class Gate:
     def check_id_token(self, caller: AuthenticatedCaller, grace_seconds: int = 0) -> None:
         """Raises Unavailable if a stream's OpenID Connect token expired at least `grace_seconds` ago.
 
-        Such a token cannot be revoked, so an account that the provider disables works until the expiry. The
+        A provider cannot withdraw such a token, so an account that it disables works until the expiry. The
         error is not Unauthorized, because a client that has renewed its token only needs to call again.
         """
         identity = caller.identity

@@ -20,7 +20,7 @@ async def test_a_revoked_user_keeps_no_vpn_client_and_gets_no_client_or_session(
     # An earlier release has stored the client, but no record of the user.
     await add(cache, Person("kim"))
     owner = records.owner_for(Person("kim"), vpn.Ownership(), is_admin=False)
-    await revoke_user(cache, "kim", force=False)
+    await revoke_user(cache, "kim", has_provider=True, force=False)
     assert records.clients() == []
     with pytest.raises(PreconditionFailed, match="is revoked"):
         await records.add(vpn.Client(name="late", public_key=b"late"), owner, GATEWAY)
@@ -28,10 +28,20 @@ async def test_a_revoked_user_keeps_no_vpn_client_and_gets_no_client_or_session(
         await ProviderSessions(cache).create(User("kim"), b"")
 
 
+async def test_without_a_provider_the_owner_of_a_revoked_vpn_client_can_get_another(cache):
+    admin = Person("admin")
+    await add(cache, admin, "lost", is_admin=True, owner="kim")
+    await revoke_user(cache, "kim", has_provider=False, force=False)
+    await add(cache, admin, "new", is_admin=True, owner="kim")
+    assert [each.name for each in VpnRecords(cache).clients()] == ["new"]
+
+
 async def test_new_users_displace_the_oldest_record_but_no_revocation(cache, clock, monkeypatch):
     monkeypatch.setattr(provider_users, "USERS_MAX", 2)
     users = ProviderUsers(cache)
-    await revoke_user(cache, "thief", force=True)
+    rechecks = []
+    cache.on_removal = lambda: rechecks.append("all nodes")
+    await revoke_user(cache, "thief", has_provider=True, force=True)
     with pytest.raises(Revoked):
         users.accept(ProviderLogin("thief", "stolen"))
     for name in "abc":
@@ -39,6 +49,7 @@ async def test_new_users_displace_the_oldest_record_but_no_revocation(cache, clo
         users.accept(ProviderLogin(name, name))
         await users.flush()
     assert sorted(each.name for each in provider_users.records(cache)) == ["b", "c", "thief"]
+    assert rechecks == []
     with pytest.raises(Revoked):
         users.accept(ProviderLogin("renamed", "stolen"))
 
