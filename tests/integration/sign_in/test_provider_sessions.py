@@ -105,9 +105,10 @@ async def test_a_session_follows_the_providers_verdict(master, provider, monkeyp
 
     # A browser's callbacks count against the same rate limit as `orchestra login`.
     own = await master.backend.gate.sign_in.default_provider()
-    own.fetcher._sign_ins.limits = CallerLimits(requests_per_second=1 / 3600)
     await provider.update(state="up")
-    status, page = await visitor.ask(await visitor.callback("bob"))
+    callback = await visitor.callback("bob")
+    own.fetcher._sign_ins.limits = CallerLimits(requests_per_second=1 / 3600)
+    status, page = await visitor.ask(callback)
     assert (status, "too many sign-in requests" in page) == (429, True)
 
     now += 60
