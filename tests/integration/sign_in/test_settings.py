@@ -230,11 +230,16 @@ async def test_every_master_follows_the_settings(tmp_path, provider, masters):
         await typed(
             f"--server {client.target} create clusterrolebinding a --clusterrole cluster-admin --group 0"
         )
+        # The leader makes the default roles after it has started.
+        admin = provider.token("ann", groups=["0"])
+        await until(
+            lambda: typed(f"--server {client.target} --token {admin} top nodes"), lambda said: not said[0]
+        )
         # Followers pass this call on to the leader, with the user's groups.
         for count, refusals in ((900, 0), (1100, masters - 1)):
             crowded = provider.token("ann", groups=list(map(str, range(count))))
             said = [await typed(f"--server {each} --token {crowded} top nodes") for each in addresses]
-            assert ["send fewer" in err for code, _, err in said if code] == [True] * refusals
+            assert ["send fewer" in err for code, _, err in said if code] == [True] * refusals, said
         code, out, _ = await typed(f"--server {client.target} sign-in status")
         assert code == 0
         assert out.partition("checked from ")[2].partition(")")[0].count(",") == masters - 1
