@@ -155,6 +155,8 @@ class AssignedAddress(NamedTuple):
     ip: Ip
     prefix_length: int
     link: int
+    # Whether it is like those that `set_virtual_ip` adds.
+    is_virtual: bool = False
 
 
 class Neighbour(NamedTuple):
@@ -321,7 +323,7 @@ class Rtnetlink(Netlink):
                 attributes = decode_attributes(body, _ADDRESS.size)
                 # On a point-to-point link, IFA_ADDRESS is the peer's address.
                 ip = ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
-                found.append(AssignedAddress(ip, prefix, link))
+                found.append(AssignedAddress(ip, prefix, link, _is_virtual_ip(body)))
         return found
 
     def add_address(self, link: int, ip: Ip, prefix: int | None = None) -> None:

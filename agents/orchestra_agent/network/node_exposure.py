@@ -97,8 +97,9 @@ def read_machine() -> Machine:
     found = []
     try:
         with Rtnetlink() as kernel:
-            for ip, prefix_length, index in kernel.assigned_addresses():
-                if ip.is_loopback or ip.is_link_local:
+            for ip, prefix_length, index, is_virtual in kernel.assigned_addresses():
+                # A load balancer's address moves between nodes, and says nothing about this machine.
+                if ip.is_loopback or ip.is_link_local or is_virtual:
                     continue
                 # The device may have been deleted just now.
                 with contextlib.suppress(OSError):

@@ -54,6 +54,11 @@ def add_services(context: Context, groups: Sequence[Group]) -> dict[Group, list[
             )
         for member in group.members:
             _declare_ports(group, member)
+            if group.template.spec.hostNetwork and member.extension.exposure == PRIVATE:
+                context.warn(
+                    member.path(EXTENSION, "exposure"),
+                    "does not close ports in the host's network: use the machine's firewall",
+                )
             if member.extension.routes:
                 _add_ingress(context, group, member, routes)
     if routes:
@@ -222,10 +227,8 @@ def _add_published_service(context: Context, group: Group, ports: Sequence[Publi
     )
     if host_ip:
         service.metadata.annotations[published_ports.HOST_IP] = host_ip
-    # The members of a pod share its ports, so one that is private keeps them all private.
-    choices = {member.extension.exposure for member in group.members} - {""}
-    if choices:
-        service.metadata.annotations[EXPOSURE] = PRIVATE if PRIVATE in choices else PUBLIC
+    if exposure := _exposure_of_ports(group):
+        service.metadata.annotations[EXPOSURE] = exposure
     spec = service.spec
     spec.type = "LoadBalancer"
     spec.loadBalancerClass = published_ports.HOST_PORTS_CLASS
@@ -243,6 +246,17 @@ def _add_published_service(context: Context, group: Group, ports: Sequence[Publi
             appProtocol=port.app_protocol if names.qualified_name(port.app_protocol) is None else None,
         )
     context.add(service, ports[0].path[:-1])
+
+
+def _exposure_of_ports(group: Group) -> str:
+    """Returns the choice for a pod's published ports, which its members share, or "" for the default.
+
+    One member can keep them all private, but it cannot open the ports that another one has listed.
+    """
+    if any(member.extension.exposure == PRIVATE for member in group.members):
+        return PRIVATE
+    choices = {member.extension.exposure for member in group.members if member.service.get("ports")}
+    return PUBLIC if choices == {PUBLIC} else ""
 
 
 def _container_ports(member: Member) -> Iterator[tuple[int, str]]:

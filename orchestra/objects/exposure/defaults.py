@@ -41,9 +41,9 @@ def of_address(address: str, node: NodePlace) -> Default:
 
     A router can forward strangers to a private address. On a VM, only a neighbour's route leads there.
     """
-    # An IPv6 pool at home has public addresses too.
-    if is_public(address) and (":" not in address or node.public_address is PublicAddress.OWN):
-        return Default.ALWAYS
+    if is_public(address):
+        # An IPv6 pool at home has public addresses too, and a VM would lead past the router's firewall.
+        return Default.IN_SCOPE if ":" in address else Default.ALWAYS
     return Default.LONE if node.public_address is PublicAddress.OWN else Default.IN_SCOPE
 
 

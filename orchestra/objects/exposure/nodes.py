@@ -3,6 +3,7 @@
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from orchestra.objects.names import label_value
 from orchestra.objects.network.sites import DEFAULT_SITE, SITE_LABEL, UPLINK_ANNOTATION, is_public
 from orchestra.pb import core
 
@@ -41,8 +42,9 @@ def site_names(node: core.Node) -> frozenset[str]:
     # The masters write the site as the first word of the annotation.
     key, _, chosen = node.metadata.annotations.get(UPLINK_ANNOTATION, "").partition(" ")[0].partition("=")
     names = {node.metadata.labels.get(SITE_LABEL, ""), chosen if key == "site" else ""}
-    # A node can edit its annotation, and a scope separates names by commas.
-    return frozenset(name for name in names if name and "," not in name) or frozenset([DEFAULT_SITE])
+    # A node can edit its annotation, and the names become part of other objects' scopes.
+    valid = frozenset(name for name in names if name and label_value(name) is None)
+    return valid or frozenset([DEFAULT_SITE])
 
 
 def public_address_of(node: core.Node) -> PublicAddress:
