@@ -167,6 +167,25 @@ sections:
       means: >-
         The only IP address at which a Service with `loadBalancerClass: orchestra.dev/host-ports` answers.
       see: how-to/load-balancers.md#publish-ports-on-every-node
+    orchestra.dev/exposure:
+      where: Service, Ingress, Gateway, its routes, a Pod or workload with hostPorts
+      by: you, `orchestra exposure`, or `orchestra compose`
+      means: >-
+        `private`: its ports and host names answer only clients in private ranges, the LAN, the cluster and
+        the trusted networks. `public`: they answer anybody, on every node. A private Gateway keeps all its
+        routes private.
+    orchestra.dev/trusted-networks:
+      where: ServiceCIDR `kubernetes`
+      by: you, or `orchestra exposure`
+      means: >-
+        The public addresses and CIDRs, separated by commas, whose clients may use private ports and host
+        names.
+    orchestra.dev/routed-networks:
+      where: ServiceCIDR `kubernetes`
+      by: you, or `orchestra exposure`
+      means: >-
+        The addresses and CIDRs, separated by commas, of machines outside the cluster that may reach pods and
+        cluster IPs through a route to a node.
     orchestra.dev/encryption:
       where: ServiceCIDR `kubernetes`
       by: the first master, and `orchestra mesh encrypt`
@@ -361,6 +380,12 @@ sections:
         `pods`: each pod has its own IP address. `vxlan`: the same, but other nodes reach these addresses
         only through a VXLAN tunnel. `host`: all pods share the node's address.
       see: concepts/network.md
+    orchestra.dev/public-address:
+      where: Node
+      by: the agent
+      means: >-
+        `own`: the machine has a public address on one of its devices. `forwarded`: the agent has the flag
+        `--public-address`. `none`: neither.
     orchestra.dev/python:
       where: Node, image
       by: the agent, `orchestra push`
@@ -492,6 +517,24 @@ sections:
       means: >-
         How many shares of a UDPRoute's flows each endpoint of the slice gets. The traffic policy `Local` does not apply to such a slice.
       see: how-to/gateways.md#tls-tcp-and-udp-routes
+    orchestra.dev/exposure-scope:
+      where: Service, Ingress, a Gateway's routes, a Pod or workload with hostPorts
+      by: the masters
+      means: >-
+        What the cluster was when the object's ports or host names were created, so that a node that joins
+        later does not make them public. `lone`: one machine with a public address of its own. `public`: it had
+        a public node. `sites:A,B`: it had only these sites, and no public node. `NAME=SCOPE` follows for
+        each host name that was added under another scope. `-` is the default scope.
+    orchestra.dev/default-exposure-scope:
+      where: ServiceCIDR `kubernetes`
+      by: the first master
+      means: The scope of the objects that lack `orchestra.dev/exposure-scope`.
+    orchestra.dev/inherited-exposure:
+      where: ServiceCIDR `kubernetes`
+      by: the masters, in an upgrade
+      means: >-
+        The sites of a cluster from before private ports. Their nodes keep serving the objects from that time
+        to anybody, and keep pods and cluster IPs open, until this annotation is removed.
     orchestra.dev/fleet-labels:
       where: Node
       by: "`orchestra fleet`"

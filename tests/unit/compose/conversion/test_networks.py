@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network import dns_aliases, published_ports
 from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
@@ -80,6 +81,41 @@ def test_a_host_name_gives_an_ingress_with_https() -> None:
     assert result.manifest("Service", "app-http")["spec"]["ports"] == [
         {"name": "http", "port": 80, "targetPort": 8080}
     ]
+
+
+@pytest.mark.parametrize("choice", ["private", "public"])
+def test_the_exposure_applies_to_ports_and_host_names(choice: str) -> None:
+    keys = f"ports: ['81:80', '10.0.0.1:82:80'], x-orchestra: {{host: a.org, exposure: {choice}}}"
+    result = run(service(keys))
+    exposing = [
+        result.all("Ingress")["app"],
+        *filter(published_ports.publishes_ports, result.all("Service").values()),
+    ]
+    assert [each.metadata.annotations.get(EXPOSURE) for each in exposing] == [choice] * 3
+
+
+@pytest.mark.parametrize(
+    ("leader", "member", "expected"),
+    [
+        ("", "", None),
+        ("exposure: public", "", "public"),
+        ("exposure: public", "exposure: private", "private"),
+        ("", "exposure: public", None),
+    ],
+)
+def test_a_member_of_a_pod_can_close_its_ports_but_not_open_them(
+    leader: str, member: str, expected: str | None
+) -> None:
+    other = f"  side: {{image: a, network_mode: 'service:app', x-orchestra: {{{member}}}}}"
+    result = run(service(f"ports: ['81:80'], x-orchestra: {{{leader}}}", other))
+    assert result.all("Service")["app-ports"].metadata.annotations.get(EXPOSURE) == expected
+
+
+def test_an_exposure_that_cannot_be_applied_is_reported() -> None:
+    mistyped = run(service("x-orchestra: {exposure: lan}"), may_fail=True)
+    assert "x-orchestra.exposure: must be public or private" in mistyped.notes("error")
+    on_host = run(service("network_mode: host, x-orchestra: {exposure: private}"))
+    assert "x-orchestra.exposure: does not close ports in the host's network" in on_host.notes("warning")
 
 
 NETWORKS = """
