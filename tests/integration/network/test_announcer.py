@@ -7,13 +7,16 @@ import socket
 import subprocess
 import threading
 from collections.abc import AsyncIterator
+from ipaddress import ip_address
 
 import pytest
 
+from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import core, discovery
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.load_balancer import advertisements
 from orchestra_agent.network.load_balancer.announcer import Announcer
+from orchestra_agent.network.node_exposure import read_machine
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.needs import needs_pod_network
@@ -103,6 +106,14 @@ async def host(client: int) -> AsyncIterator[Host]:
     yield found
     for name in list(found.agents):
         await found.stop(name)
+
+
+def test_a_public_address_of_a_load_balancer_does_not_make_the_machine_public(client: int) -> None:
+    with Rtnetlink() as kernel:
+        kernel.set_virtual_ip(kernel.link("eth0").index, ip_address("203.0.113.80"), 3600)
+    assert read_machine().public_devices == ()
+    ip("addr add 203.0.113.5/24 dev eth0")
+    assert read_machine().public_devices == ("eth0",)
 
 
 async def test_it_corrects_neighbours_answers_them_and_leaves_nothing_open(host: Host) -> None:

@@ -8,6 +8,7 @@ import socket
 import sys
 import threading
 
+from orchestra.objects.exposure.policy import ROUTED_NETWORKS
 from orchestra_agent.network.netfilter import nftables
 from tests.conformance.netexec import dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
@@ -131,6 +132,7 @@ def test_policies_hold_from_a_pods_first_process_to_the_reset(tmp_path):
         hosts.until_reasons("Routes", "Routes")
         pods = {name: found[0] for name, found in apply_all(hosts).items()}
         web = pods["web"]
+        hosts.orchestra("m", "annotate", "servicecidr", "kubernetes", f"{ROUTED_NETWORKS}={OUTSIDE}")
         hosts.sh("net", f"ip route add {web} via {hosts.addresses['a']}")
 
         # An init container's first packet is checked against the policies.

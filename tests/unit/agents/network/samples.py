@@ -31,5 +31,6 @@ def random_targets(chance):
                 chance.choice(
                     (None, None, (), (family.cluster_cidr, family.node_cidr, *family.service_cidrs))
                 ),
+                is_private=chance.random() < 0.5,
             )
     return found
