@@ -174,18 +174,21 @@ sections:
         `private`: its ports and host names answer only clients in private ranges, the LAN, the cluster and
         the trusted networks. `public`: they answer anybody, on every node. A private Gateway keeps all its
         routes private.
+      see: how-to/exposure.md
     orchestra.dev/trusted-networks:
       where: ServiceCIDR `kubernetes`
       by: you, or `orchestra exposure`
       means: >-
         The public addresses and CIDRs, separated by commas, whose clients may use private ports and host
         names.
+      see: how-to/exposure.md
     orchestra.dev/routed-networks:
       where: ServiceCIDR `kubernetes`
       by: you, or `orchestra exposure`
       means: >-
         The addresses and CIDRs, separated by commas, of machines outside the cluster that may reach pods and
         cluster IPs through a route to a node.
+      see: how-to/exposure.md
     orchestra.dev/encryption:
       where: ServiceCIDR `kubernetes`
       by: the first master, and `orchestra mesh encrypt`
@@ -386,6 +389,7 @@ sections:
       means: >-
         `own`: the machine has a public address on one of its devices. `forwarded`: the agent has the flag
         `--public-address`. `none`: neither.
+      see: how-to/exposure.md
     orchestra.dev/python:
       where: Node, image
       by: the agent, `orchestra push`
@@ -525,6 +529,7 @@ sections:
         later does not make them public. `lone`: one machine with a public address of its own. `public`: it had
         a public node. `sites:A,B`: it had only these sites, and no public node. `NAME=SCOPE` follows for
         each host name that was added under another scope. `-` is the default scope.
+      see: how-to/exposure.md
     orchestra.dev/default-exposure-scope:
       where: ServiceCIDR `kubernetes`
       by: the first master
@@ -535,6 +540,7 @@ sections:
       means: >-
         The sites of a cluster from before private ports. Their nodes keep serving the objects from that time
         to anybody, and keep pods and cluster IPs open, until this annotation is removed.
+      see: how-to/exposure.md
     orchestra.dev/fleet-labels:
       where: Node
       by: "`orchestra fleet`"

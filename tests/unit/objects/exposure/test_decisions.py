@@ -160,7 +160,7 @@ def test_notices_name_only_what_is_public():
 
 
 def test_notices_about_ports():
-    assert notices.about_service(NODE_PORT, ALONE) == REACH + "the node port 30080 at the node vm"
+    assert notices.about_service(NODE_PORT, ALONE) == REACH + "its node port at the node vm"
     assert notices.about_service(load_balancer(), MIXED) == ""
     assert notices.about_service(PUBLISHED, ALONE) == REACH + "the port 80 at the node vm"
     assert notices.about_service(PUBLISHED, MIXED).endswith("whenever its pod runs on the node vm or cloud")

@@ -64,10 +64,9 @@ async def test_a_node_port_is_public_only_if_it_is_created_beside_a_public_node(
     await join_vm(home)
     assert await written(home.create, service("inner")) == (None, [])
     scope, said = await written(home.create, service("new", "NodePort"))
-    number = (await home.get(kinds.SERVICE, "default", "new")).spec.ports[0].nodePort
     assert scope == "public"
     assert said == [
-        f"service/new is public: anyone on the internet can reach the node port {number} at the node vm. "
+        "service/new is public: anyone on the internet can reach its node port at the node vm. "
         "To prevent that, run `orchestra exposure private -n default service/new`"
     ]
     assert await written(home.update, service("old", "NodePort", team="a")) == (None, [])
