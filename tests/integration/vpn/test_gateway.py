@@ -82,10 +82,13 @@ def test_a_client_reaches_only_the_services_of_its_owner(shared: SitesCluster) -
             with shared.in_pod("web"), pytest.raises(TimeoutError):
                 socket.create_connection((laptop.address, 7070), SILENCE_SECONDS)
 
-        name, owner, address, services, _, ago, *_ = command(
+        name, owner, addresses, services, _, ago, *_ = command(
             shared, "vpn", "list", "--no-headers", token=ada
         ).out.split()
-        assert (name, owner, address, services, ago) == ("laptop", "ada", laptop.address, "1", "ago")
+        assert (name, owner, services, ago) == ("laptop", "ada", "1", "ago")
+        assert addresses.split(",") == [
+            each.partition("/")[0] for each in laptop.fields["Address"].split(", ")
+        ]
     shared.cli("vpn", "remove", "phone")
     shared.cli("vpn", "remove", "laptop", "--owner=ada")
     assert vpn_leftovers(shared, "vm") == []
@@ -224,10 +227,12 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
     run_web_app(shared, "shop", "pi")
     run_web_app(shared, "vault", "vm")
     listeners = [{"name": "own", "port": 8000, "protocol": "HTTP"}]
+    wildcard = ingress("any", "*.apps.home.arpa", {"/": "shop"})
+    wildcard["metadata"]["annotations"] = {"nginx.ingress.kubernetes.io/force-ssl-redirect": "true"}
     to_shop = [{"backendRefs": [{"name": "shop", "port": 80}]}]
     shared.apply(
         ingress("shop", "shop.home.arpa", {"/": "shop", "/admin": "vault"}),
-        ingress("any", "*.apps.home.arpa", {"/": "shop"}, tls=[{"hosts": ["*.apps.home.arpa"]}]),
+        wildcard,
         ingress("vault", "vault.apps.home.arpa", {"/": "vault"}),
         # The nodes do not serve this port, so only the Gateway's own address has it.
         _gateway_api("Gateway", "own", gatewayClassName="orchestra", listeners=listeners),
@@ -247,6 +252,8 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
         assert laptop.get(gateway, "a.apps.home.arpa") == 308
         assert laptop.get(gateway, "a.apps.home.arpa", port=443) == served
         assert laptop.is_refused(gateway, 7070)
+        # The same machine is a stranger outside its tunnel.
+        assert laptop.get(shared.network.address("vm"), "shop.home.arpa") == 404
 
         for name in ("shop.home.arpa", "a.apps.home.arpa"):
             assert laptop.resolve(name) == [gateway]
@@ -269,8 +276,12 @@ def test_a_client_gets_only_the_routes_of_its_services(shared: SitesCluster) -> 
             shared.stop("vm")
             assert laptop.get(gateway, "shop.home.arpa") == served
             shared.start_agent("vm")
-            while command(shared, "vpn", "gateway").code:
+
+            def is_back() -> bool:
                 assert laptop.get(gateway, "vault.apps.home.arpa") in (404, 0)
+                return not command(shared, "vpn", "gateway").code
+
+            until(is_back)
             assert echoes(tunnel)
 
             # A proxy that cannot learn of a lost grant is out of that client's reach.
