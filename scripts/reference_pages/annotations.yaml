@@ -540,6 +540,10 @@ sections:
       means: >-
         The sites of a cluster from before private ports. Their nodes keep serving the objects from that time
         to anybody, and keep pods and cluster IPs open, until this annotation is removed.
+    orchestra.dev/inherited-exposure-until:
+      where: ServiceCIDR `kubernetes`
+      by: the masters, in an upgrade
+      means: When the youngest node of that time joined, in Unix seconds. A public node that joined later inherits nothing.
       see: how-to/exposure.md
     orchestra.dev/fleet-labels:
       where: Node

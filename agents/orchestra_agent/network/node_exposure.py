@@ -57,7 +57,8 @@ class NodeExposure(Actor):
         # Until a master has sent the node's site, no scope of sites includes it.
         node = topology.nodes.get(self._settings.name)
         sites = frozenset(() if node is None else node.site_names or [node.site or DEFAULT_SITE])
-        place = NodePlace(sites, self.public_address, is_alone=len(topology.nodes) == 1)
+        joined_seconds = 0 if node is None else node.joined_seconds
+        place = NodePlace(sites, self.public_address, len(topology.nodes) == 1, joined_seconds)
         clients = Clients(self._machine, policy.trusted_networks if policy else (), tuple(self._cluster()))
         self._state.update(ExposureView(policy, place, self._is_local_cluster), clients)
         ports = [HostPort(self._address.value, "TCP", each.port) for each in (DNS, KUBE_PROXY)]

@@ -126,7 +126,8 @@ class MasterNetwork:
     async def _add_exposure_policy(self) -> "networking.ServiceCIDR":
         """Records the sites at which an upgraded cluster keeps serving everything that it has served."""
         nodes = (await self._objects.list(NODE)).items
-        annotations = first_policy([place_of(node, is_alone=len(nodes) == 1) for node in nodes])
+        youngest = max((node.metadata.creationTimestamp.seconds for node in nodes), default=0)
+        annotations = first_policy([place_of(node, is_alone=len(nodes) == 1) for node in nodes], youngest)
 
         def add(live: "networking.ServiceCIDR") -> None:
             # Another master may have been first.

@@ -31,6 +31,8 @@ class NodePlace(NamedTuple):
     public_address: PublicAddress = PublicAddress.NONE
     # Whether it is the cluster's only node.
     is_alone: bool = False
+    # The creationTimestamp of a public node, and otherwise 0.
+    joined_seconds: int = 0
 
     @property
     def is_public(self) -> bool:
@@ -62,7 +64,10 @@ def public_address_of(node: core.Node) -> PublicAddress:
 
 
 def place_of(node: core.Node, *, is_alone: bool) -> NodePlace:
-    return NodePlace(site_names(node), public_address_of(node), is_alone)
+    place = NodePlace(site_names(node), public_address_of(node), is_alone)
+    return (
+        place._replace(joined_seconds=node.metadata.creationTimestamp.seconds) if place.is_public else place
+    )
 
 
 def guarded_public_place(node: core.Node) -> NodePlace | None:

@@ -14,6 +14,7 @@ from orchestra.pb import networking
 # Each of these annotations stores the field of `Policy` with the same name.
 DEFAULT_SCOPE: Final = "orchestra.dev/default-exposure-scope"
 INHERITED_SITES: Final = "orchestra.dev/inherited-exposure"
+INHERITED_UNTIL: Final = "orchestra.dev/inherited-exposure-until"
 TRUSTED_NETWORKS: Final = "orchestra.dev/trusted-networks"
 ROUTED_NETWORKS: Final = "orchestra.dev/routed-networks"
 NETWORKS_MAX: Final = 256
@@ -38,6 +39,7 @@ def parse_networks(text: str) -> tuple[Network, ...]:
 ANNOTATIONS: Final[Mapping[str, Callable[[str], object]]] = {
     DEFAULT_SCOPE: str,
     INHERITED_SITES: split,
+    INHERITED_UNTIL: str,
     TRUSTED_NETWORKS: parse_networks,
     ROUTED_NETWORKS: parse_networks,
 }
@@ -54,8 +56,17 @@ class Policy:
     trusted_networks: tuple[Network, ...] = ()
     # The machines outside the cluster that may reach pods and cluster IPs.
     routed_networks: tuple[Network, ...] = ()
+    # The creationTimestamp of the youngest node at that time.
+    inherited_until: int = 0
 
     def is_inherited_at(self, node: NodePlace) -> bool:
+        """Whether a node serves what the cluster served before its upgrade.
+
+        For a public node, its site does not decide: a VM can join an old site through the owner's VPN, and
+        a node of a release without sites gets its own only later.
+        """
+        if node.is_public:
+            return bool(self.inherited_sites and node.sites) and node.joined_seconds <= self.inherited_until
         return not self.inherited_sites.isdisjoint(node.sites)
 
     def scope_to_record(self, nodes: Collection[NodePlace]) -> str:
@@ -68,11 +79,13 @@ def policy_of(annotations: Mapping[str, str]) -> Policy | None:
     """Returns the stored policy, or None while the masters run a release that keeps nothing private."""
     if not annotations.get(DEFAULT_SCOPE):
         return None
+    until = annotations.get(INHERITED_UNTIL, "")
     return Policy(
         annotations[DEFAULT_SCOPE],
         frozenset(split(annotations.get(INHERITED_SITES, ""))),
         stored_networks(annotations.get(TRUSTED_NETWORKS, "")),
         stored_networks(annotations.get(ROUTED_NETWORKS, "")),
+        int(until) if until.isdecimal() and len(until) < 20 else 0,
     )
 
 
@@ -89,9 +102,16 @@ def stored_networks(text: str) -> tuple[Network, ...]:
         return ()
 
 
-def first_policy(nodes: Collection[NodePlace]) -> dict[str, str]:
-    """Returns the annotations for a cluster without a policy. One that has nodes is being upgraded."""
+def first_policy(nodes: Collection[NodePlace], youngest_seconds: int = 0) -> dict[str, str]:
+    """Returns the annotations for a cluster without a policy. One that has nodes is being upgraded.
+
+    `youngest_seconds` is the latest creationTimestamp of a node.
+    """
     if not nodes:
         return {DEFAULT_SCOPE: sites_scope([DEFAULT_SITE])}
     sites = sorted({site for node in nodes for site in node.sites})
-    return {DEFAULT_SCOPE: scope_of_cluster(nodes), INHERITED_SITES: ",".join(sites)}
+    return {
+        DEFAULT_SCOPE: scope_of_cluster(nodes),
+        INHERITED_SITES: ",".join(sites),
+        INHERITED_UNTIL: str(youngest_seconds),
+    }

@@ -67,7 +67,13 @@ class ServiceCIDRStrategy(Strategy[networking.ServiceCIDR]):
                 new.metadata.annotations[key] = old.metadata.annotations.get(key, "")
         before = old.metadata.annotations
         after = new.metadata.annotations
-        for key in (ranges.ENCRYPTION, ranges.MESH_CIDR, ranges.API_FAMILY, policy.DEFAULT_SCOPE):
+        for key in (
+            ranges.ENCRYPTION,
+            ranges.MESH_CIDR,
+            ranges.API_FAMILY,
+            policy.DEFAULT_SCOPE,
+            policy.INHERITED_UNTIL,
+        ):
             if old.metadata.name == ranges.KUBERNETES and key in before and not after.get(key):
                 after[key] = before[key]
         pool = before.get(ranges.POOL, "")

@@ -1,5 +1,6 @@
 """Derives from the machine's addresses which clients are no strangers, and whether the machine is public."""
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -14,6 +15,8 @@ from orchestra.objects.network.sites import PRIVATE_RANGES
 UNROUTED: Final = tuple(map(ip_network, (*PRIVATE_RANGES, "198.18.0.0/15", "192.0.0.0/29")))
 # The kinds of devices whose addresses lead into a VPN, or nowhere, whatever range they are from.
 _INDIRECT_KINDS: Final = ("tun", "wireguard", "dummy")
+# The names that Docker and Podman give their bridges.
+_CONTAINER_BRIDGE: Final = re.compile(r"docker0|br-[0-9a-f]{12}|(cni-)?podman\d+")
 
 
 class DeviceAddress(NamedTuple):
@@ -42,6 +45,8 @@ class Machine(NamedTuple):
     # The clients beyond UNROUTED, or on a public device: the LAN's IPv6 prefixes, the private subnets of
     # public devices, and the machine's own public addresses.
     local_networks: tuple[IpNetwork, ...] = ()
+    # The bridges of the machine's other containers, which reach pods and cluster IPs as its programs do.
+    container_bridges: tuple[str, ...] = ()
 
 
 def describe_machine(addresses: Iterable[DeviceAddress]) -> Machine:
@@ -51,9 +56,12 @@ def describe_machine(addresses: Iterable[DeviceAddress]) -> Machine:
     also has a private subnet, as every device at home has. Its IPv6 prefixes are then the LAN's.
     """
     public_devices = []
+    bridges = []
     networks: list[IpNetwork] = []
     for device, found in groupby(sorted(addresses, key=lambda each: each.device), lambda each: each.device):
         own = list(found)
+        if own[0].kind == "bridge" and _CONTAINER_BRIDGE.fullmatch(device):
+            bridges.append(device)
         public = [each for each in own if each.is_public]
         subnets = [each.network for each in own if not each.is_public and each.network.num_addresses > 2]
         is_on_lan = bool(subnets) and all(each.ip.version == 6 for each in public)
@@ -64,7 +72,7 @@ def describe_machine(addresses: Iterable[DeviceAddress]) -> Machine:
         else:
             public_devices.append(device)
             networks += [*subnets, *(ip_network(each.ip) for each in public)]
-    return Machine(tuple(public_devices), collapsed(networks))
+    return Machine(tuple(public_devices), collapsed(networks), tuple(bridges))
 
 
 @dataclass(frozen=True)

@@ -145,7 +145,8 @@ def _boundary_chains(layout: NetworkLayout, boundary: Boundary, *, has_peers: bo
     ]
     chains = {"to_private_port": _admitting(private), "to_cluster": []}
     if boundary.routed is not None:
-        chains["to_cluster"] = _admitting([*from_cluster, *_matches("saddr", boundary.routed)])
+        bridges = (f'iifname "{name}"' for name in machine.container_bridges)
+        chains["to_cluster"] = _admitting([*from_cluster, *bridges, *_matches("saddr", boundary.routed)])
     return chains
 
 

@@ -12,7 +12,7 @@ from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.exposure import policy
-from orchestra.objects.exposure.nodes import site_names
+from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES, ranges_of, service_networks
 from orchestra.objects.network.sites import ALL, DEFAULT_SITE, SITE_LABEL, SITES, is_public
@@ -78,8 +78,10 @@ def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.Ord
         site=site,
         is_excluded_from_load_balancers=_EXCLUDED_LABEL in labels,
     )
-    if (names := site_names(node)) != {site or DEFAULT_SITE}:
-        network.site_names.extend(sorted(names))
+    place = place_of(node, is_alone=False)
+    if place.sites != {site or DEFAULT_SITE}:
+        network.site_names.extend(sorted(place.sites))
+    network.joined_seconds = place.joined_seconds
     for each in node.status.addresses:
         if each.type == "ExternalIP" and not is_public(each.address):
             network.own_address = each.address

@@ -41,8 +41,11 @@ class Nodes:
         for node in sorted(nodes, key=lambda each: each.metadata.name):
             addresses = [each.address for each in node.status.addresses if each.type.endswith("IP")]
             self.names_by_address |= dict.fromkeys(addresses, node.metadata.name)
+            place = place_of(node, is_alone=len(nodes) == 1)
+            until = policy.inherited_until if policy else 0
             self.classes[node.metadata.name] = NodeClass(
-                place_of(node, is_alone=len(nodes) == 1),
+                # Only the comparison with `until` matters, and each other value would be a class.
+                place._replace(joined_seconds=0 if place.joined_seconds <= until else until + 1),
                 PUBLIC_ADDRESS_LABEL in node.metadata.labels,
                 any(map(is_on_loopback, addresses)),
             )

@@ -13,7 +13,7 @@ from orchestra.control.insight.exposure.listing import exposure_findings, list_e
 from orchestra.control.insight.exposure.reach import NAMES_MAX, Nodes, Reach
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
-from orchestra.objects.exposure.policy import DEFAULT_SCOPE, INHERITED_SITES, Policy
+from orchestra.objects.exposure.policy import DEFAULT_SCOPE, INHERITED_SITES, INHERITED_UNTIL, Policy
 from orchestra.objects.exposure.verdicts import EXPOSURE, Default, Exposure
 from orchestra.objects.kinds import INGRESS, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.published_ports import HOST_PORTS_CLASS, ports_id
@@ -148,7 +148,11 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
     async with home() as cluster:
         await cluster.leader.create(ingress("lan", "nas.home.arpa/ web"))
         await cluster.join("vm", VM, "own")
+        joined = (await cluster.objects.get(NODE, "", "vm")).metadata.creationTimestamp.seconds
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_SITES, "cloud,home")
+        await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined - 1))
+        assert (await cluster.reaches())["nas.home.arpa"] == ("FORWARDED", ["pi"])
+        await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined))
         (finding,) = await exposure_findings(cluster.sources, MASTERS)
         assert finding.problem.endswith(
             "before the upgrade: nas.home.arpa, port 10256 (health checks), pods, cluster IPs"

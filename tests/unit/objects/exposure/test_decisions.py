@@ -113,7 +113,7 @@ def test_a_route_cannot_open_a_private_gateway(route, gateway, expected):
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_joining_node_never_widens_what_existed(seed):
-    """An old node serves no more than before, and a public one at a new site only what was public already."""
+    """An old node serves no more than before, and a new public one only what was public already."""
     chance = random.Random(seed)
     nodes = [chance.choice((PI, PI, PI, FORWARDED, VM, CLOUD))]
     policy = policy_of(first_policy(nodes if chance.random() < 0.3 else ()))
@@ -124,8 +124,11 @@ def test_a_joining_node_never_widens_what_existed(seed):
         scopes[policy.scope_to_record(nodes)] = any(node.is_public for node in nodes)
         address = chance.choice((PublicAddress.NONE, *PublicAddress))
         joining = NodePlace(frozenset([f"site{number}"]), address)
-        if not joining.is_public and chance.random() < 0.5:
-            joining = PI
+        if address is not PublicAddress.FORWARDED and chance.random() < 0.5:
+            # A VM can be at the old site too.
+            joining = joining._replace(sites=PI.sites)
+        if joining.is_public:
+            joining = joining._replace(joined_seconds=1 + number)
         for scope, was_public in scopes.items():
             for node in nodes:
                 before = public_kinds(scope, node._replace(is_alone=len(nodes) == 1), policy)
@@ -134,6 +137,12 @@ def test_a_joining_node_never_widens_what_existed(seed):
                 allowed = MEANT_FOR_ANYBODY | {"private address"} if was_public else set()
                 assert public_kinds(scope, joining, policy) <= allowed
         nodes.append(joining)
+
+
+def test_an_old_public_node_inherits_even_if_it_gets_another_site():
+    policy = policy_of(first_policy([VM._replace(sites=PI.sites)], youngest_seconds=100))
+    assert policy.is_inherited_at(VM._replace(joined_seconds=100))
+    assert not policy.is_inherited_at(VM._replace(joined_seconds=101))
 
 
 def test_the_keys_of_objects():

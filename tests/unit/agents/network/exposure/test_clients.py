@@ -67,3 +67,9 @@ def test_who_is_a_stranger():
     assert [each for each in (*known, *strangers) if clients.is_stranger(ip_address(each))] == strangers
     # nft rejects networks that overlap.
     assert ip_network("10.1.0.0/16") not in clients.networks
+
+
+def test_only_the_bridges_of_container_engines_count_as_the_machine_itself():
+    kinds = {"docker0": "bridge", "br-0123456789ab": "bridge", "br-lan": "bridge", "podman1": "veth"}
+    addresses = [DeviceAddress(name, kind, ip_address("172.17.0.1"), 16) for name, kind in kinds.items()]
+    assert describe_machine(addresses).container_bridges == ("br-0123456789ab", "docker0")
