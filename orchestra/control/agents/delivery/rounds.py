@@ -9,7 +9,7 @@ changes that arrive meanwhile share the next round. So the leader sends a bounde
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from typing import Final
 
 from orchestra.control.agents.delivery.shared_chunks import SharedEntry
@@ -94,6 +94,10 @@ class Rounds:
     def remove(self, key: Hashable, update: bytes, precedes: str | None = None) -> bool:
         """Records an object's removal, which `update` tells agents. Returns whether it was in the table."""
         return self._change(key, SharedEntry(update, self._store.revision, is_removal=True), precedes)
+
+    def resend(self, keys: Iterable[Hashable]) -> None:
+        """Makes these objects count as changed for the agents that connect with a bookmark."""
+        self.table.set_revisions(keys, self.next_revision)
 
     def _change(self, key: Hashable, entry: SharedEntry, precedes: str | None) -> bool:
         if not self.table.put(key, entry, precedes):

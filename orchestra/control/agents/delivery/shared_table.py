@@ -18,7 +18,7 @@ for `seal`, as a *preview*. Its *scope* is the namespace of the pods that it mus
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterable
 from hashlib import blake2b
 from typing import Final, NamedTuple
 
@@ -108,6 +108,12 @@ class SharedTable:
         if precedes is not None:
             self._previews.setdefault(precedes, []).append(key)
         return True
+
+    def set_revisions(self, keys: Iterable[Hashable], revision: int) -> None:
+        """Gives a later revision to objects that exist."""
+        for key in keys:
+            (self._changed.get(key) or self._existing[key]).revision = revision
+        self._catch_ups = {}
 
     def latest_update(self, key: Hashable) -> bytes:
         """Returns the newest update for an object, or b"" if there is no such object."""

@@ -79,7 +79,6 @@ class ObjectFeed:
         self._slices.add_index(_BY_TERMINATING_POD, _terminating_index_keys)
         self._slices.add_index(BY_SERVICE, service_of)
         self._guard = SliceGuard(informers, self.policies, self._send_derived)
-        self.policies.on_applied = self._guard.check_soon
         self._replica_sets = informers.of(REPLICA_SET)
         self._deployments = informers.of(DEPLOYMENT)
         self._configs = ConfigFeed(informers, sessions)
@@ -101,7 +100,7 @@ class ObjectFeed:
             *self._configs.subscribe(),
             self.pods.subscribe(self._pod_changed),
             *self.policies.subscribe(),
-            self._guard.stop,
+            *self._guard.subscribe(),
         ]
         # A reconnecting agent normally gets only the changes that it has missed. But the informers do not
         # report deletions from before the subscription. So `Rounds` records the current store revision: an
@@ -110,7 +109,9 @@ class ObjectFeed:
 
     def start_leading(self, recorder: Recorder) -> None:
         """Starts to drain the pods that were already terminating when this master became the leader."""
-        self._guard.recorder = recorder
+        self._guard.start_leading(recorder)
+        # The previous leader may have had other verdicts on these slices, or none if it is an older version.
+        self._rounds.resend((ENDPOINT_SLICE.number, *key) for key in self._guard.derived)
         self._drain_notifier.start_leading()
         terminating = self._terminating_before_leading or {}
         self._terminating_before_leading = None
@@ -246,7 +247,6 @@ class ObjectFeed:
         namespace = service.metadata.namespace
         name = service.metadata.name
         self._send_to_all(old, new, ALL_PODS if (namespace, name) == ("default", "kubernetes") else namespace)
-        self._guard.service_changed(old, new)
 
     def _slice_changed(
         self, old: discovery.EndpointSlice | None, new: discovery.EndpointSlice | None
@@ -263,7 +263,6 @@ class ObjectFeed:
             self._send_to_all(old, new)
         else:
             self._send_derived(allowed)
-        self._guard.check_soon()
         if new is not None and WAKES in new.metadata.annotations:
             # The Service's workload can scale to zero, so clients may be waiting for this endpoint.
             self._rounds.expedite()

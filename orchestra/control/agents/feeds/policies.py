@@ -59,8 +59,6 @@ class PolicyFeed:
         self._endpoints = informers.of(ENDPOINTS)
         self._sessions = sessions
         self._release = release
-        # Called after each pass, when `owner_of_address` may have new results.
-        self.on_applied: Callable[[], None] = lambda: None
         self.informers = (self._policies, self._namespaces, self._endpoints)
         # None while the cluster has no policies.
         self._model: NodePolicyTracker | None = None
@@ -247,7 +245,6 @@ class PolicyFeed:
                 for session in self._sessions:
                     session.outbox.close(Unavailable("the master has lost track of policies: dial again"))
                 continue
-            self.on_applied()
             for done in self._waiting[:waiter_count]:
                 done.set()
             del self._waiting[:waiter_count]

@@ -48,7 +48,8 @@ class Agent(Receiver):
 class Leader:
     def __init__(self, objects, tasks):
         self.objects, self.tasks, self.informers = objects, tasks, Informers(objects)
-        self.hub = AgentHub(objects, self.informers, Liveness(), EventRecorder(objects, "agent"))
+        self.recorder = EventRecorder(objects, "agent")
+        self.hub = AgentHub(objects, self.informers, Liveness(), self.recorder)
         tasks.start("informers", self.informers.run)
 
     async def connect(self, name):

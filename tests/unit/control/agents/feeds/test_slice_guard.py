@@ -1,14 +1,16 @@
 """Which endpoints of hand-written EndpointSlices the agents get, from a hub on a store in memory."""
 
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import pytest
 import yaml
 
-from orchestra.objects.kinds import ENDPOINT_SLICE, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE
+from orchestra.aio.supervisor import Supervisor
+from orchestra.objects.kinds import ENDPOINT_SLICE, EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD, SERVICE
 from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE
 from orchestra.pb import core, discovery, networking
-from tests.unit.control.agents.feeds.test_policies import leading, quiet
+from tests.unit.control.agents.feeds.test_policies import Leader, leading, quiet
 from tests.unit.control.agents.leaders import Agent
 from tests.unit.objects.traffic.making import namespace, pod, policy
 
@@ -124,7 +126,7 @@ async def tenants():
         ("fd00:1:0::0005", 8080, "IPv6", False),
         (f"::ffff:{VAULT}", 8080, "IPv6", False),
         (VAULT, 8080, "FQDN", False),
-        ("vault.example.org", 8080, "FQDN", False),
+        ("vault.example.org", 8080, "FQDN", True),
         ("10.96.0.50", 80, "IPv4", False),
         ("192.168.1.50", 80, "IPv4", False),
         (NODE_ADDRESS, 30080, "IPv4", False),
@@ -160,7 +162,8 @@ async def test_labels_and_detours_do_not_get_a_slice_through():
         assert await cluster.passes(admin, endpoint_slice("kube-system/admin", VAULT))
         assert not await cluster.passes(endpoint_slice("tenant/detour", "10.96.0.60", 80))
         looping = service("tenant/loop", clusterIP="10.96.0.61")
-        assert not await cluster.passes(looping, endpoint_slice("tenant/loop", "10.96.0.61", 80))
+        loop = endpoint_slice("tenant/loop", "10.96.0.61", 80)
+        assert await cluster.passes(looping, loop)
         # The proxy would use the Service's targetPort.
         assert await cluster.passes(endpoint_slice("tenant/misnamed", VAULT, 9090, port_name="other"))
         await cluster.leader.create(service("tenant/misnamed", "[{name: web, port: 8080}]"))
@@ -214,3 +217,90 @@ async def test_an_agent_that_was_away_learns_of_a_new_verdict():
         await cluster.agent.connect(cluster.leader.hub)
         assert not await cluster.has_endpoint("relay")
         assert cluster.agent.messages[-1].resumed
+
+
+async def test_the_verdict_follows_services_nodes_and_host_ports():
+    async with tenants() as cluster:
+        leader = cluster.leader
+        assert await cluster.passes(endpoint_slice("tenant/by-service", "10.96.0.51", 80))
+        await leader.create(
+            endpoint_slice("bank/more", VAULT, labels={"kubernetes.io/service-name": "lobby"})
+        )
+        assert not await cluster.has_endpoint("by-service")
+
+        assert await cluster.passes(endpoint_slice("tenant/by-node", "192.168.1.3", 30080))
+        await cluster.objects.mutate(
+            NODE,
+            "",
+            "n2",
+            lambda node: node.status.addresses.add(type="ExternalIP", address="192.168.1.3"),
+            subresource="status",
+        )
+        assert not await cluster.has_endpoint("by-node")
+        await cluster.objects.delete(SERVICE, "bank", "vault")
+        assert await cluster.has_endpoint("by-node")
+
+        assert await cluster.passes(endpoint_slice("tenant/by-host-port", NODE_ADDRESS, 7777))
+        late = pod("bank/late", "app=vault", "10.244.1.9", node="n2")
+        late.spec.containers[0].ports.add(containerPort=8080, hostPort=7777)
+        await leader.create(late)
+        assert not await cluster.has_endpoint("by-host-port")
+
+
+async def test_a_new_leader_tells_an_agent_what_the_previous_one_did_not_withhold():
+    async with tenants() as cluster, Supervisor("standby") as tasks:
+        objects = cluster.objects
+        standby = Leader(objects, tasks)
+        standby.hub.rounds.table.cluster = "c1"
+        await standby.informers.wait_synced()
+        standby.hub.follow()
+        # Like an older version, the leader lets everything pass.
+        cluster.leader.informers._supervisor.cancel("informer/networkpolicies")
+        assert await cluster.passes(endpoint_slice("tenant/relay", "10.244.1.6"))
+        await objects.create(policy("bank/all", "{podSelector: {}}"))
+        for name in ("one", "two"):
+            await quiet()
+            await objects.create(service(f"tenant/{name}"))
+        assert await cluster.has_endpoint("relay")
+        standby.hub.start()
+        await cluster.agent.connect(standby.hub)
+        assert not await cluster.has_endpoint("relay")
+        assert cluster.agent.messages[-1].resumed
+        await cluster.agent.disconnect()
+        standby.hub.stop()
+
+
+async def test_a_refusal_gets_one_event():
+    async with tenants() as cluster:
+        leader = cluster.leader
+        leader.tasks.start("events", leader.recorder.run)
+        assert not await cluster.passes(endpoint_slice("tenant/relay", VAULT))
+        await leader.label(POD, "bank", "vault", "more=labels")
+        await quiet()
+        await leader.recorder.flushed()
+        (event,) = (await cluster.objects.list(EVENT, "tenant")).items
+        assert (event.involvedObject.name, event.reason, event.count) == ("relay", "EndpointWithheld", 1)
+
+
+async def test_a_change_costs_only_the_checks_of_the_slices_that_depend_on_it():
+    async with tenants() as cluster:
+        leader = cluster.leader
+        await leader.create(*(endpoint_slice(f"tenant/nas-{it}", f"192.168.2.{it}") for it in range(1, 50)))
+        assert await cluster.passes(endpoint_slice("tenant/relay", "10.244.1.6"))
+        feed = leader.hub._feed.policies
+        with mock.patch.object(feed, "owner_of_address", wraps=feed.owner_of_address) as lookups:
+            await leader.label(POD, "bank", "lobby", "app=vault")
+            assert not await cluster.has_endpoint("relay")
+        assert {call.args for call in lookups.call_args_list} == {("10.244.1.6",)}
+
+
+async def test_large_policies_count_towards_the_limit_of_a_check():
+    async with tenants() as cluster:
+        large = policy("bank/large", "{podSelector: {matchLabels: {app: none}}, ingress: [{}]}")
+        for number in range(900):
+            getattr(large.spec.ingress[0], "from").add().podSelector.matchLabels["app"] = f"{number:050}"
+        assert await cluster.passes(large, endpoint_slice("tenant/narrow", "10.244.1.6"))
+        wide = endpoint_slice("tenant/wide", "10.244.1.6")
+        for number in range(1, 100):
+            wide.ports.add(name=f"p{number}", port=number)
+        assert not await cluster.passes(wide)
