@@ -150,12 +150,14 @@ class ClusterChecks:
 
     async def _with_retry(self, check: Callable[[], Awaitable[None]]) -> None:
         """Repeats a check once if it has met an election, or another short outage."""
+        known_count = len(self.findings)
         try:
             await check()
         except (Unavailable, DeadlineExceeded):
             self._is_unavailable = not await self._answers()
             if self._is_unavailable:
                 raise
+            del self.findings[known_count:]
             await check()
 
     async def _answers(self) -> bool:

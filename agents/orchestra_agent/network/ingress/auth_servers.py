@@ -10,9 +10,11 @@ import contextlib
 import os
 import socket
 from collections.abc import Iterator, Sequence
+from functools import partial
 from ipaddress import ip_address, ip_network
 from typing import Final
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.addresses import host_port
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig
@@ -51,9 +53,11 @@ async def why_unreachable(server: Address, cluster_ranges: Sequence[str]) -> str
     try:
         address = ip_address(host)
     except ValueError:
+        # Like HAProxy, this uses no search domain. A silent DNS server must not fill the shared thread pool.
+        look_up = partial(socket.getaddrinfo, f"{host.removesuffix('.')}.", port, socket.AF_INET)
         try:
             async with asyncio.timeout(_ATTEMPT_SECONDS):
-                found = await asyncio.get_running_loop().getaddrinfo(host, port, family=socket.AF_INET)
+                found = await in_daemon_thread(look_up)
         except (OSError, UnicodeError):
             return "has a name that does not resolve to an IPv4 address"
         address = ip_address(found[0][4][0])
