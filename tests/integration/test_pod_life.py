@@ -92,18 +92,18 @@ async def test_no_status_or_event_shows_the_value_of_a_secret(master: Master, tm
     async with running(settings(master, tmp_path)):
         data = {"WORDS": b"open sesame\n", "FOLDER": b"../sesame", "TOKEN": b"sesame-street"}
         await master.client.create(core.Secret(metadata={"namespace": "default", "name": "s"}, data=data))
-        wanted = pod("private", ["sleep", "1000"])
-        wanted.spec.volumes.add(name="d").volumeSource.emptyDir.SetInParent()
-        probe = wanted.spec.containers[0].readinessProbe
+        probed = pod("probed", ["sleep", "1000"])
+        probe = probed.spec.containers[0].readinessProbe
         probe.handler.exec.command.extend(["sh", "-c", 'echo "no entry with $TOKEN"; exit 1'])
         probe.periodSeconds = 1
         probe.timeoutSeconds = DEADLINE_SECONDS
-        wanted.spec.containers.add(name="program", command=["$(WORDS)"])
-        mount = {"name": "d", "mountPath": "/mnt", "subPathExpr": "$(FOLDER)"}
-        wanted.spec.containers.add(name="mount", command=["true"], volumeMounts=[mount])
-        for container in wanted.spec.containers:
-            container.envFrom.add().secretRef.localObjectReference.name = "s"
-        await master.client.create(wanted)
+        mounting = pod("mounting", ["true"])
+        mounting.spec.volumes.add(name="d").volumeSource.emptyDir.SetInParent()
+        mounting.spec.containers[0].volumeMounts.add(name="d", mountPath="/mnt", subPathExpr="$(FOLDER)")
+        # In one pod, the Events of a failing container could use up the rate limit of the others.
+        for each in (probed, mounting, pod("program", ["$(WORDS)"])):
+            each.spec.containers[0].envFrom.add().secretRef.localObjectReference.name = "s"
+            await master.client.create(each)
         awaited = {'exec: "$(WORDS)": executable', "subPath $(FOLDER) leads out", "no entry with $(TOKEN)"}
 
         def has_all(change: Any) -> bool:
@@ -113,8 +113,10 @@ async def test_no_status_or_event_shows_the_value_of_a_secret(master: Master, tm
 
         async with master.client.watch("events", "default") as watch:
             await until_read(watch, has_all)
-        found = await seen(master, "private", lambda each: "$(FOLDER)" in str(each) and "exec: " in str(each))
-        assert "sesame" not in str(found)
+        assert "sesame" not in str(
+            await seen(master, "mounting", lambda each: "$(FOLDER)" in str(each.status))
+        )
+        assert "sesame" not in str(await seen(master, "program", lambda each: "exec: " in str(each.status)))
 
 
 async def test_what_a_python_program_prints_is_in_its_log_at_once(master: Master, tmp_path: Path) -> None:
