@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from orchestra.base.errors import Unavailable
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing import Cluster, CommandError
@@ -60,7 +61,8 @@ def wait_until_named(cluster, *words):
         assert not [each for each in problems if each.id.startswith("check/")]
         return [f"{each.subject.name} {each.text}" for each in problems if each.state == pb.BAD]
 
-    until_blocking(overview, names_all)
+    # A fault of the leader ends the requests that were forwarded to it.
+    until_blocking(overview, names_all, retry_on=(Unavailable,))
     for command in COMMANDS:
         until_blocking(lambda: diagnose(cluster, command), names_all)  # noqa: B023
 
