@@ -11,7 +11,7 @@ PI = NodePlace(frozenset(["default"]))
 FORWARDED = PI._replace(public_address=PublicAddress.FORWARDED)
 VM = NodePlace(frozenset(["vm"]), PublicAddress.OWN)
 LONE_VM = VM._replace(is_alone=True)
-CLOUD = NodePlace(frozenset(["cloud"]), PublicAddress.FORWARDED)
+CLOUD = NodePlace(frozenset(["cloud"]), PublicAddress.FORWARDED, joined_seconds=1)
 
 HOME = "sites:default"
 NEW = Policy(HOME)

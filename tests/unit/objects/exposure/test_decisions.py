@@ -116,7 +116,7 @@ def test_a_joining_node_never_widens_what_existed(seed):
     """An old node serves no more than before, and a new public one only what was public already."""
     chance = random.Random(seed)
     nodes = [chance.choice((PI, PI, PI, FORWARDED, VM, CLOUD))]
-    policy = policy_of(first_policy(nodes if chance.random() < 0.3 else ()))
+    policy = policy_of(first_policy(nodes if chance.random() < 0.3 else (), youngest_seconds=1))
     # Each scope, with whether the cluster had a public node when it was recorded. The first is that of the
     # objects from before the policy.
     scopes = {"-": policy.default_scope in ("lone", "public")}
@@ -128,7 +128,7 @@ def test_a_joining_node_never_widens_what_existed(seed):
             # A VM can be at the old site too.
             joining = joining._replace(sites=PI.sites)
         if joining.is_public:
-            joining = joining._replace(joined_seconds=1 + number)
+            joining = joining._replace(joined_seconds=2 + number)
         for scope, was_public in scopes.items():
             for node in nodes:
                 before = public_kinds(scope, node._replace(is_alone=len(nodes) == 1), policy)
