@@ -208,8 +208,8 @@ class RelayCheck:
         self._spend(1)
         ip = _parse(address)
         if ip is None:
-            # The nodes do not resolve the names in a slice of the type FQDN.
-            return ""
+            # The userspace proxy, which serves the node ports of such a slice, resolves it.
+            return "is a name, which could resolve to any pod"
         address = str(ip)
         self.topics.add(address)
         owner = self._owner_of(address)

@@ -126,7 +126,7 @@ async def tenants():
         ("fd00:1:0::0005", 8080, "IPv6", False),
         (f"::ffff:{VAULT}", 8080, "IPv6", False),
         (VAULT, 8080, "FQDN", False),
-        ("vault.example.org", 8080, "FQDN", True),
+        ("vault.example.org", 8080, "FQDN", False),
         ("10.96.0.50", 80, "IPv4", False),
         ("192.168.1.50", 80, "IPv4", False),
         (NODE_ADDRESS, 30080, "IPv4", False),
