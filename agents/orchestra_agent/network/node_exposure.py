@@ -65,6 +65,15 @@ class NodeExposure(Actor):
             ports.append(HostPort("", "TCP", self._settings.health_port))
         self._state.set_host_ports(AGENT, HostPorts(tuple(ports), default=defaults.of_agent_port(place)))
 
+    def is_forbidden_at_agent(self, client: str) -> bool:
+        """Whether the agent's own ports are private, and the client with this IP address is a stranger."""
+        if not self._state.clients.is_stranger_peer(client):
+            return False
+        # Before a master's first message, the missing policy does not mean that the cluster has none.
+        if not self._topology.cluster.service_cidrs:
+            return self._state.view.place.is_public
+        return bool(self._state.private_host_ports(AGENT))
+
     def _cluster(self) -> Iterator[IpNetwork]:
         yield from map(ip_network, self._topology.cluster.pod_cidrs)
         addresses = {node.address for node in self._topology.nodes.values()}

@@ -153,7 +153,9 @@ class NodeNetwork:
         self.shadowed_ports = ShadowedPortReporter(
             self.catalog, lambda: self.pods.layout, listener.record_event
         )
-        self.health_ports = HealthPorts(settings.health_port, self._health)
+        self.health_ports = HealthPorts(
+            settings.health_port, self._health, self.exposure.is_forbidden_at_agent
+        )
         # The wall time at which the condition PodNetwork last changed, or else at which the agent started.
         self._condition_changed_at = time.time()
         self._setup = LayoutSetup(

@@ -63,6 +63,13 @@ def selects_proxy(service: core.Service) -> bool:
     return service.spec.selector.get("app.kubernetes.io/name") == PROXY
 
 
+def leads_to_proxy(service: core.Service) -> bool:
+    """Whether a Service selects the proxy, or is one that Orchestra maintains for Ingresses or a Gateway."""
+    is_front = service.metadata.labels.get(MANAGED_BY) == MANAGER
+    # The UDP ports of a Gateway lead to its backends.
+    return selects_proxy(service) or (is_front and any(port.protocol != "UDP" for port in service.spec.ports))
+
+
 def keys_of_service(service: core.Service) -> set[str]:
     if publishes_ports(service):
         return {"published"}

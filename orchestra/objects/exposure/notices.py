@@ -50,7 +50,7 @@ def about_service(service: core.Service, audience: Audience) -> str:
         if host_ip not in ("", "0.0.0.0", "::") and not is_public(host_ip):
             return ""
         return _about_pod_ports([port.port for port in service.spec.ports], audience)
-    numbers = [port.nodePort for port in service.spec.ports if port.nodePort]
+    numbers = list(dict.fromkeys(port.nodePort for port in service.spec.ports if port.nodePort))
     nodes = [
         name
         for name, node in audience.nodes.items()

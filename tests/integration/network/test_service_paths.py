@@ -120,7 +120,7 @@ async def test_a_local_cluster(masters: int) -> None:
 
 async def test_a_health_port_that_another_program_has_is_taken_once_it_is_free(monkeypatch) -> None:
     monkeypatch.setattr(health_ports, "_RETRY_S", 0.05)
-    ports = HealthPorts(10256, lambda: ServiceHealth(None, False, "userspace", (4,)))
+    ports = HealthPorts(10256, lambda: ServiceHealth(None, False, "userspace", (4,)), lambda client: False)
     with socket.create_server(("", 10256)):
         ports.move("127.0.0.2")
         running = asyncio.create_task(ports.run())

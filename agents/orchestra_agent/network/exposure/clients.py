@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, collapse_addresses, ip_address, ip_network
 from itertools import groupby
 from typing import Final, NamedTuple
 
@@ -84,6 +84,15 @@ class Clients:
 
     def is_stranger(self, ip: Ip) -> bool:
         return not any(ip in each for each in self.networks)
+
+    def is_stranger_peer(self, host: str) -> bool:
+        """Whether a socket's peer is a stranger. A socket at :: reports IPv4 peers as ::ffff:A.B.C.D."""
+        try:
+            ip = ip_address(host)
+        except ValueError:
+            # The peer has already reset the connection.
+            return True
+        return self.is_stranger(ip.ipv4_mapped or ip if isinstance(ip, IPv6Address) else ip)
 
 
 def collapsed(networks: Iterable[IpNetwork]) -> tuple[IpNetwork, ...]:

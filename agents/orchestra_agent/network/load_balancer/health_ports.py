@@ -31,9 +31,13 @@ class HealthPorts:
     """The sockets of the health port (`port`) and the status port. If `port` is 0, neither is opened.
 
     `health` returns the state that the pages report, such as the proxy mode and whether the node is healthy.
+    `is_forbidden` tells whether a client's IP address gets no answer.
     """
 
-    def __init__(self, port: int, health: Callable[[], ServiceHealth]) -> None:
+    def __init__(
+        self, port: int, health: Callable[[], ServiceHealth], is_forbidden: Callable[[str], bool]
+    ) -> None:
+        self._is_forbidden = is_forbidden
         self._port = port
         self._health = health
         # The node's IP address, or "" until `move` sets it.
@@ -121,7 +125,7 @@ class HealthPorts:
         from orchestra_agent.network.load_balancer.health_responder import HealthResponder
 
         self._responder = self._responder or HealthResponder()
-        return self._responder.accept(page)
+        return self._responder.accept(page, self._is_forbidden)
 
     def _health_page(self, path: str) -> "HealthResponse":
         from orchestra_agent.network.load_balancer.node_health import health_page

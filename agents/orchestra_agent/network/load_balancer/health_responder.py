@@ -26,10 +26,15 @@ class HealthResponder:
         # An ordered set, with the oldest connection first.
         self._clients: dict[asyncio.StreamWriter, None] = {}
 
-    def accept(self, reply: Callable[[str], HealthResponse]) -> asyncio.Protocol:
-        """Returns the protocol for a new connection. `reply` is called with the path of its request."""
+    def accept(
+        self, reply: Callable[[str], HealthResponse], is_forbidden: Callable[[str], bool]
+    ) -> asyncio.Protocol:
+        """Returns the protocol for a new connection.
+
+        `reply` is called with the path of its request, and `is_forbidden` with the client's IP address.
+        """
         reader = asyncio.StreamReader(_REQUEST_BYTES_MAX)
-        return asyncio.StreamReaderProtocol(reader, partial(self._serve, reply))
+        return asyncio.StreamReaderProtocol(reader, partial(self._serve, reply, is_forbidden))
 
     def close(self) -> None:
         """Closes the open connections."""
@@ -39,9 +44,14 @@ class HealthResponder:
     async def _serve(
         self,
         reply: Callable[[str], HealthResponse],
+        is_forbidden: Callable[[str], bool],
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
     ) -> None:
+        peer = writer.get_extra_info("peername")
+        if peer is None or is_forbidden(peer[0]):
+            writer.transport.abort()
+            return
         if len(self._clients) >= _CLIENTS_MAX:
             # Evict the oldest, so that clients that send nothing cannot lock the load balancer out.
             oldest = next(iter(self._clients))

@@ -17,6 +17,7 @@ from orchestra_agent.network.load_balancer.candidates import count_local_endpoin
 from orchestra_agent.network.load_balancer.health_responder import HealthResponder, HealthResponse
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import ProxyPort
+from orchestra_agent.network.services.privacy import ServicePrivacy
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 
 
@@ -75,7 +76,16 @@ class HealthChecks:
 
     def _accept(self, port: ProxyPort) -> asyncio.Protocol:
         # If the port was just removed, the empty key matches no Service, and the answer is 503.
-        return self._responder.accept(partial(self._reply, self._service_by_port.get(port, ("", ""))))
+        key = self._service_by_port.get(port, ("", ""))
+        return self._responder.accept(partial(self._reply, key), partial(self._is_forbidden, key))
+
+    def _is_forbidden(self, key: ServiceKey, client: str) -> bool:
+        exposure = self._catalog.exposure
+        service = self._catalog.service(key)
+        if service is None or not exposure.clients.is_stranger_peer(client):
+            return False
+        privacy = ServicePrivacy(service, self._catalog.slices(key), exposure.view, self._node)
+        return privacy.has_private_health_port()
 
     def _reply(self, key: ServiceKey, path: str) -> HealthResponse:
         """Returns the response for a Service. It is the same for every path."""

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.addresses import LOCAL_API_HOST
 from orchestra.linux.ip import Ip, IpNetwork
-from orchestra.objects.exposure.defaults import selects_proxy
+from orchestra.objects.exposure.defaults import leads_to_proxy, selects_proxy
 from orchestra.objects.network.dns_service import is_served_by_nodes
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core, discovery
@@ -164,7 +164,7 @@ def frontends_of(
 
     def add_outside_twin(frontend: NatFrontend, rank: Rank, port: core.ServicePort) -> None:
         is_local = spec.externalTrafficPolicy == "Local"
-        if is_local or selects_proxy(service):
+        if is_local or leads_to_proxy(service):
             local_target = target(rank, frontend.ip, port, local_only=True)
             # The node's own proxy sees the client's address, by which it recognizes a stranger.
             if is_local or local_target.endpoints:

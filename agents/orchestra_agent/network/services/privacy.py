@@ -47,7 +47,7 @@ class ServicePrivacy:
 
     def _may_reach_proxy_in_disguise(self, *, keeps_address: bool) -> bool:
         """Whether the proxy would see an address of the node in place of a stranger's, and trust it."""
-        if keeps_address or not defaults.selects_proxy(self._service):
+        if keeps_address or not defaults.leads_to_proxy(self._service):
             return False
         # Not even the owner's choice opens it, but an upgraded cluster keeps what it has served.
         return self._view.is_private(self._exposure._replace(choice=""), Default.NEVER)
@@ -57,6 +57,9 @@ class ServicePrivacy:
         return self._has_private_ports(is_published=is_published) or self._may_reach_proxy_in_disguise(
             keeps_address=False
         )
+
+    def has_private_health_port(self) -> bool:
+        return self._has_private_ports(is_published=False)
 
     def marked(
         self, targets: Mapping[NatFrontend, NatTarget], published: Collection[NatFrontend]
@@ -81,13 +84,13 @@ class ServicePrivacy:
         address = str(layout.address)
         if self.has_private_sockets(is_published=True):
             yield from published
-        if self.has_private_sockets(is_published=False):
-            if spec.healthCheckNodePort:
-                yield HostPort(address, "TCP", spec.healthCheckNodePort)
-            if not kernel_serves_node_ports(self._service, self._slices, layout):
-                yield from (
-                    HostPort(address, each.protocol, each.nodePort) for each in spec.ports if each.nodePort
-                )
+        if spec.healthCheckNodePort and self.has_private_health_port():
+            yield HostPort(address, "TCP", spec.healthCheckNodePort)
+        is_proxied = not kernel_serves_node_ports(self._service, self._slices, layout)
+        if is_proxied and self.has_private_sockets(is_published=False):
+            yield from (
+                HostPort(address, each.protocol, each.nodePort) for each in spec.ports if each.nodePort
+            )
 
 
 def socket_frontends(ports: Iterable[HostPort]) -> Iterator[NatFrontend]:

@@ -31,7 +31,6 @@ from orchestra_agent.network.services.endpoints import (
     proxied_ports,
     routes_of,
 )
-from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.network.services.privacy import ServicePrivacy
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, FlowTable, Send
@@ -320,8 +319,7 @@ class NodePortProxy:
     def is_forbidden(self, route: ProxyRoute, client: str) -> bool:
         """Whether a port is private, and the client with this IP address is a stranger."""
         exposure = self.catalog.exposure
-        ip = parse_ip(client.removeprefix("::ffff:") if "." in client else client)
-        if ip is not None and not exposure.clients.is_stranger(ip):
+        if not exposure.clients.is_stranger_peer(client):
             return False
         key = route.service
         service = self.catalog.service(key)

@@ -311,6 +311,17 @@ class NetworkAttachment:
             if self._pod_network.rules.error:
                 raise OSError(f"hostPort: {self._pod_network.rules.error}")
 
+    async def close_private_ports(self) -> None:
+        """Waits until strangers are kept from the private ports of a pod in the machine's network.
+
+        Raises: OSError.
+        """
+        rules = self._pod_network.rules
+        if self._pod_network.exposure.private_host_ports(self._uid):
+            await rules.sync()
+            if rules.error:
+                raise OSError(f"cannot keep the pod's ports private: {rules.error}")
+
     async def _connect_host_namespace(self) -> None:
         host_namespace = self._pod_network.host_namespace
         if host_namespace is None:

@@ -145,6 +145,8 @@ class PodSandbox:
             spec = replace(spec, huge_page_volumes=huge_page_volumes)
         if has_user_namespace(self.pod.spec):
             spec = _with_user_namespace(spec, record_file=self._directory.user_ids)
+        if network.is_in_machine_network:
+            await network.close_private_ports()
         with OPERATIONS.runtime("run_podsandbox"):
             await runtime.open_sandbox(spec)
         if network.is_in_machine_network:

@@ -11,7 +11,6 @@ from orchestra.control.insight.exposure.reach import Nodes, Reach
 from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.verdicts import Default, Exposure, ObjectExposure
-from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
 from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core, discovery
@@ -42,7 +41,7 @@ def service_openings(
     """Yields a Service's openings outside the range of cluster IPs."""
     spec = service.spec
     exposure = ObjectExposure(service.metadata.annotations).of()
-    is_proxy = service.metadata.labels.get(MANAGED_BY) == MANAGER or defaults.selects_proxy(service)
+    is_proxy = defaults.leads_to_proxy(service)
     pod_nodes = {endpoint.nodeName for each in slices for endpoint in each.endpoints}
 
     def openings(reach: Reach, address: str, ports: Iterable[tuple[str, int]]) -> Iterator[pb.Opening]:
