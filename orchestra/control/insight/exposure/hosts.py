@@ -23,7 +23,8 @@ _CERTIFICATE_REQUIRED: Final = (
     routes.ClientCertificates.REQUIRED,
     routes.ClientCertificates.REQUIRED_IN_HANDSHAKE,
 )
-# For each front: the nodes that serve it, each with the port that clients call there.
+# For each front: the nodes that serve it, each with the port at which it answers there. That of a Gateway's
+# own front is the target of the Gateway's Service, which has its own openings.
 FrontPorts = Mapping[str, Mapping[str, int]]
 
 

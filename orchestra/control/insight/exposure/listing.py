@@ -161,12 +161,9 @@ class _Survey:
 
     def _front_ports(self) -> dict[str, dict[str, int]]:
         assert self._edge is not None
-        fronts = {front.name: front for front in self._edge.table.fronts()}
         ports: dict[str, dict[str, int]] = {}
         for node, name, port in self._edge.proxies.listening():
-            if name in fronts:
-                # Clients reach a Gateway's front through its Service.
-                ports.setdefault(name, {})[node] = fronts[name].port if fronts[name].target_port else port
+            ports.setdefault(name, {})[node] = port
         return ports
 
     async def _pods_with_host_ports(self) -> dict[ObjectName, list[core.Pod]]:
