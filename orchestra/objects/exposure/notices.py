@@ -1,4 +1,7 @@
-"""Builds the warning with which a write tells its author that it has made something public."""
+"""Builds the warning with which a write tells its author that it has made something public.
+
+Each statement follows the object's name.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -12,6 +15,7 @@ from orchestra.objects.network.sites import is_public
 from orchestra.pb import core
 
 _NAMES_MAX = 3
+_IS_PUBLIC = "is public: anyone on the internet can reach"
 
 
 class Audience(NamedTuple):
@@ -40,7 +44,7 @@ def about_hosts(hosts: Iterable[str], audience: Audience) -> str:
     if not public:
         return ""
     names = ["its rules without a host name" if host == defaults.ANY_HOST else host for host in public]
-    return f"anyone on the internet can reach {_some(names)} at the node {_some(nodes_by_host[public[0]])}"
+    return f"{_IS_PUBLIC} {_some(names)} at the node {_some(nodes_by_host[public[0]])}"
 
 
 def about_service(service: core.Service, audience: Audience) -> str:
@@ -60,7 +64,7 @@ def about_service(service: core.Service, audience: Audience) -> str:
         return ""
     # The text has no number, because a dry run that precedes the write is allocated another.
     ports = "its node ports" if len(numbers) > 1 else "its node port"
-    return f"anyone on the internet can reach {ports} at the node {_some(nodes)}"
+    return f"{_IS_PUBLIC} {ports} at the node {_some(nodes)}"
 
 
 def about_host_ports(spec: core.PodSpec, audience: Audience) -> str:
@@ -73,10 +77,12 @@ def _about_pod_ports(numbers: list[int], audience: Audience) -> str:
     nodes = audience.nodes_for(Default.IN_SCOPE)
     if not (numbers and nodes):
         return ""
-    reach = f"anyone on the internet can reach the port {_some(list(dict.fromkeys(numbers)))}"
+    ports = f"the port {_some(list(dict.fromkeys(numbers)))}"
     if audience.nodes[nodes[0]].is_alone:
-        return f"{reach} at the node {nodes[0]}"
-    return f"{reach} whenever its pod runs on the node {_some(nodes, 'or')}"
+        return f"{_IS_PUBLIC} {ports} at the node {nodes[0]}"
+    return (
+        f"is public whenever its pod runs on the node {_some(nodes, 'or')}: the internet then reaches {ports}"
+    )
 
 
 def _some(items: list[str] | list[int], conjunction: str = "and") -> str:

@@ -153,7 +153,7 @@ def test_the_keys_of_objects():
     assert defaults.keys_of_hosts(["a.org", ""]) == {"a.org", "*"}
 
 
-REACH = "anyone on the internet can reach "
+REACH = "is public: anyone on the internet can reach "
 MIXED = notices.Audience({"vm": VM, "cloud": CLOUD}, NEW, "public")
 ALONE = notices.Audience({"vm": LONE_VM}, NEW, "lone")
 
@@ -172,7 +172,9 @@ def test_notices_about_ports():
     assert notices.about_service(NODE_PORT, ALONE) == REACH + "its node port at the node vm"
     assert notices.about_service(load_balancer(), MIXED) == ""
     assert notices.about_service(PUBLISHED, ALONE) == REACH + "the port 80 at the node vm"
-    assert notices.about_service(PUBLISHED, MIXED).endswith("whenever its pod runs on the node vm or cloud")
+    assert notices.about_service(PUBLISHED, MIXED).startswith(
+        "is public whenever its pod runs on the node vm or cloud: "
+    )
     on_loopback = published()
     on_loopback.metadata.annotations[HOST_IP] = "127.0.0.1"
     assert notices.about_service(on_loopback, ALONE) == ""

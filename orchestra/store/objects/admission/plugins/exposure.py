@@ -102,7 +102,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         if notice := audience and _notice(obj, keys, audience):
             name = f"{request.kind.kind.lower()}/{request.name}"
             request.write_options.warn(
-                f"{name} is public: {notice}. "
+                f"{name} {notice}. "
                 f"To prevent that, run `orchestra exposure private -n {request.namespace} {name}`"
             )
 

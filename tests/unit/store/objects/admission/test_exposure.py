@@ -131,7 +131,7 @@ async def test_a_pod_has_the_scope_and_the_choice_of_its_workload(home, chain):
 async def test_a_choice_is_checked_and_needs_no_warning(home):
     await join_vm(home)
     _, [said] = await written(home.create, with_host_port(kinds.POD, "bare"))
-    assert "the port 81 whenever its pod runs on the node vm" in said
+    assert "whenever its pod runs on the node vm: the internet then reaches the port 81" in said
     chosen = service("web", "NodePort")
     chosen.metadata.annotations[EXPOSURE] = "Private"
     with pytest.raises(Forbidden, match='must be "public" or "private"'):
