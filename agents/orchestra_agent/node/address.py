@@ -81,6 +81,11 @@ def source_address(masters: Sequence[str], registered: str = "") -> str:
     return last_resort
 
 
+def _outside(version: int) -> str:
+    """Returns a HOST:PORT to which only the default route of an IP version leads."""
+    return host_port(str(OUTSIDE[version]), 0)
+
+
 def _is_at_other_site(own_ipv6: str, masters: Sequence[str]) -> bool:
     """Whether the masters' IPv6 addresses are public, and outside of this address's network. It blocks."""
     network = ipaddress.ip_network((own_ipv6, _IPV6_LAN_PREFIX), strict=False)
@@ -228,15 +233,16 @@ class NodeAddress:
         """Returns the address to use, or "" if the machine has none."""
         if self._configured:
             return self._configured if is_assigned(self._configured) else ""
+        outside = _outside(6 if ":" in self.registered else 4)
         found = await asyncio.to_thread(source_address, self._masters, self.registered)
         if found and found == self.mesh_address:
             # A master on this machine advertises the mesh address, so another route has to be looked up.
-            found = await asyncio.to_thread(
-                source_address, [*self._remote_masters(), self._outside()], self.registered
-            )
-        self.second_address = ""
-        if self._prefers_ipv4 and ":" in found and is_public(found):
-            found = await asyncio.to_thread(self._prefer_ipv4, found)
+            targets = [*self._remote_masters(), outside]
+            found = await asyncio.to_thread(source_address, targets, self.registered)
+        source = found
+        if self._prefers_ipv4 and ":" in source and is_public(source):
+            found = await asyncio.to_thread(self._prefer_ipv4, source)
+        self.second_address = source if found != source else ""
         if found:
             return found
         # No route to a master, or no DNS: keep the previous address if the machine still has it. But `local`
@@ -245,24 +251,18 @@ class NodeAddress:
         if not is_placeholder and is_assigned(self.local) and not (self._on_loopback and self.registered):
             return self.local
         # A member of the mesh needs no route to the masters, which may even have another IP family.
-        return await asyncio.to_thread(source_address, [self._outside()]) if self.registered else ""
+        return await asyncio.to_thread(source_address, [outside]) if self.registered else ""
 
     def _prefer_ipv4(self, ipv6: str) -> str:
         """Returns the address to use in place of a public IPv6 address, or "" to wait for it. It blocks."""
-        ipv4 = source_address([host_port(str(OUTSIDE[4]), 0)], registered=ipv6)
+        # With `registered`, a machine whose only IPv4 address is that of a VPN gets none.
+        ipv4 = source_address([_outside(4)], registered=ipv6)
         if self.registered and ":" not in self.registered:
             # After a boot, the IPv6 address usually arrives before DHCP has answered.
             is_preferred = bool(ipv4) or not self._on_loopback
         else:
             is_preferred = bool(ipv4) and not is_public(ipv4) and _is_at_other_site(ipv6, self._masters)
-        if not is_preferred:
-            return ipv6
-        self.second_address = ipv6
-        return ipv4
-
-    def _outside(self) -> str:
-        """Returns a HOST:PORT to which only the default route of the machine's IP family leads."""
-        return host_port(str(OUTSIDE[6 if ":" in self.registered else 4]), 0)
+        return ipv4 if is_preferred else ipv6
 
     def _remote_masters(self) -> list[str]:
         return [each for each in self._masters if each.rpartition(":")[0] != self.mesh_address]
@@ -294,11 +294,12 @@ class NodeAddress:
     async def changes(self) -> AsyncIterator[str]:
         """Runs forever, and yields the previous address after each change of the public attributes."""
         changed = self._changed
+        # `_detect` sets `second_address` also in a round that is repeated, and so yields nothing.
+        details = (self.uplink, self.second_address)
         with _address_changes(changed):
             while True:
                 before = self.value
                 local_before = self.local
-                details_before = (self.uplink, self.second_address)
                 was_assigned = self.assigned.is_set()
                 use_loopback = self._may_use_loopback and not was_assigned
                 try:
@@ -317,10 +318,12 @@ class NodeAddress:
                         changed.set()
                         continue
                 await self._set_address(found)
+                details_before = details
+                details = (self.uplink, self.second_address)
                 if (self.value, self.assigned.is_set()) != (before, was_assigned):
                     log.info(
                         "the node's address has changed", address=self.value, assigned=self.assigned.is_set()
                     )
                     yield before
-                elif (self.uplink, self.second_address) != details_before:
+                elif details != details_before:
                     yield before

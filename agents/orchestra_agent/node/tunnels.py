@@ -19,6 +19,7 @@ OUTSIDE: Final[dict[int, Ip]] = {4: IPv4Address("192.0.2.255"), 6: IPv6Address("
 _TUNNEL_KINDS: Final = ("wireguard", "amneziawg", "tun", "ovpn", "ovpn-dco", "xfrm", "vti", "vti6")
 # A route with a shorter prefix leads to no particular network, like OpenVPN's 0.0.0.0/1.
 _PREFIX_MIN: Final = 8
+# As in `network/addressing/layout.py`, which is in a higher layer.
 _MESH_DEVICE_PREFIX: Final = "orchw"
 
 
@@ -70,10 +71,13 @@ def device_past_tunnel(source: Ip, master: Ip, registered: str) -> str | None:
 
 def _device_past_tunnel(kernel: Rtnetlink, source: Ip, master: Ip, registered: str) -> str | None:
     own = next((each for each in kernel.assigned_addresses() if each.ip == source), None)
-    if own is None or source == master or not _is_tunnel(tunnel := kernel.link(own.link)):
+    if own is None or source == master:
         return None
-    is_mesh = tunnel.name.startswith(_MESH_DEVICE_PREFIX)
-    if not is_mesh:
+    link = kernel.link(own.link)
+    if not _is_tunnel(link):
+        return None
+    # The mesh never gives a node its own address, whichever masters it leads to.
+    if not link.name.startswith(_MESH_DEVICE_PREFIX):
         if own.link != full_tunnel(kernel, source.version):
             return None
         # Tailscale also takes the traffic for the LAN while it has an exit node.
@@ -83,13 +87,13 @@ def _device_past_tunnel(kernel: Rtnetlink, source: Ip, master: Ip, registered: s
         subnet = ip_network((source, own.prefix_length), strict=False)
         networks = (each.to for each in kernel.routes() if each.link == own.link)
         is_placed_elsewhere = registered not in ("", str(source))
-        if is_behind_vpn(master, subnet, networks, is_placed_elsewhere=is_placed_elsewhere):
+        if _is_behind_vpn(master, subnet, networks, is_placed_elsewhere=is_placed_elsewhere):
             return None
     default = physical_route(kernel, source.version)
     return "" if default is None else kernel.link(default.link).name
 
 
-def is_behind_vpn(
+def _is_behind_vpn(
     master: Ip, subnet: IpNetwork, networks: Iterable[IpNetwork], *, is_placed_elsewhere: bool
 ) -> bool:
     """Whether a master is reached only through a full tunnel, which has this `subnet` and these routes.

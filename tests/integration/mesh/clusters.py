@@ -35,6 +35,12 @@ def doctor(cluster: SitesCluster) -> str:
         return error.output
 
 
+def addresses(cluster: SitesCluster, node: str) -> dict[str, str]:
+    """Returns a node's first address of each type."""
+    listed = cluster.read("node", node)["status"]["addresses"]
+    return {each["type"]: each["address"] for each in reversed(listed)}
+
+
 def members(cluster: SitesCluster) -> dict[str, dict]:
     return {member["name"]: member for member in status(cluster)["members"]}
 

@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from orchestra.base.addresses import MIRROR_PORTS
+from orchestra.objects.exposure.policy import ROUTED_NETWORKS
 from orchestra_agent.network.mesh import keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
@@ -155,13 +156,38 @@ def test_the_link_between_sites_shows_nothing_of_the_pods_whatever_happens(tmp_p
         assert unencrypted(at_vm.packets()) == []
 
 
+def reply_of_published_port(cluster: SitesCluster, client: str, host: str) -> bytes:
+    """Publishes a port of the machine "container" on a host with DNAT, as Docker does, and connects to it."""
+    network = cluster.network
+    cluster.run("container", "ip", "route", "add", network.address(client), "via", network.address(host))
+    cluster.run(
+        "container",
+        "sysctl",
+        "-qw",
+        *(f"net.ipv4.conf.{each}.accept_redirects=0" for each in ("all", "eth0")),
+    )
+    chain = f"type nat hook prerouting priority -100; tcp dport 8080 dnat to {network.address('container')};"
+    cluster.run(host, "nft", f"table ip docker {{ chain published {{ {chain} }}; }}")
+    with network.entered("container"):
+        listener = socket.create_server(("", 8080))
+    with listener:
+        listener.settimeout(DEADLINE_SECONDS)
+        with network.entered(client):
+            connection = socket.create_connection((network.address(host), 8080), DEADLINE_SECONDS)
+        with connection, listener.accept()[0] as accepted:
+            accepted.sendall(PAYLOAD)
+            return connection.recv(len(PAYLOAD), socket.MSG_WAITALL)
+
+
 def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: Path):
-    with SitesCluster(tmp_path, [Lan("home", ["pi1", "pi2"])]) as cluster:
+    with SitesCluster(tmp_path, [Lan("home", ["pi1", "pi2", "container"])]) as cluster:
         cluster.up(["pi1"], ["pi1", "pi2"])
         pods = cluster.run_pods("pi1", "pi2")
         wait_for_pods_to_connect(cluster, pods)
         assert members(cluster) == {}
         assert not (tmp_path / "pi1" / "mesh").exists()
+        # Only the mesh is to stop the outsider below.
+        cluster.cli("annotate", "servicecidr", "kubernetes", f"{ROUTED_NETWORKS}=192.168.1.0/24")
 
         def is_visible_on_the_lan(connection: socket.socket) -> bool:
             with cluster.network.entered("pi2"):
@@ -181,6 +207,12 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
             with closing(capture), replication_link(cluster, "pi1", "pi2") as replication_arrives:
                 assert replication_arrives()
             assert capture.packets()
+            assert not any(PAYLOAD in packet for packet in capture.packets())
+
+            with cluster.network.entered("pi1"):
+                capture = Capture("eth0")
+            with closing(capture):
+                assert reply_of_published_port(cluster, client="pi1", host="pi2") == PAYLOAD
             assert not any(PAYLOAD in packet for packet in capture.packets())
 
             # Another machine on the LAN, here the router, cannot inject packets for pods.

@@ -9,7 +9,7 @@ from orchestra.control.agents.mesh.placement import Location
 from orchestra.objects.network.sites import MESH_PORT, SITE_LABEL, UPLINK_ANNOTATION
 from scripts.site_network import name_server
 from scripts.site_network.layout import Lan, PublicMachine
-from tests.integration.mesh.clusters import connected, echo, paths, wait_for_pods_to_connect
+from tests.integration.mesh.clusters import addresses, connected, echo, paths, wait_for_pods_to_connect
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.integration.vpn.clients import command
@@ -19,12 +19,6 @@ from tests.needs import needs, needs_sites
 pytestmark = needs_sites
 
 NAME = "home.example.org"
-
-
-def addresses(cluster: SitesCluster, node: str) -> dict[str, str]:
-    """Returns a node's first address of each type."""
-    listed = cluster.read("node", node)["status"]["addresses"]
-    return {each["type"]: each["address"] for each in reversed(listed)}
 
 
 def test_a_site_is_found_again_by_its_name_when_its_address_changes(tmp_path: Path):

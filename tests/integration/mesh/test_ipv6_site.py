@@ -5,8 +5,7 @@ from pathlib import Path
 
 from scripts.site_network.ipv6 import add_ipv6
 from scripts.site_network.layout import Lan, PublicMachine
-from tests.integration.mesh.clusters import wait_for_kinds, wait_for_pods_to_connect
-from tests.integration.mesh.test_endpoints import addresses
+from tests.integration.mesh.clusters import addresses, wait_for_kinds, wait_for_pods_to_connect
 from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.integration.vpn.clients import SERVICE_PORT, command, connected, service
@@ -25,6 +24,14 @@ PORT = 9000
 def listening(cluster: SitesCluster, machine: str) -> socket.socket:
     with cluster.network.entered(machine):
         return socket.create_server(("", PORT), family=socket.AF_INET6, dualstack_ipv6=True)
+
+
+def greeting_at(cluster: SitesCluster, machine: str, host: str, port: int) -> str:
+    try:
+        with cluster.network.entered(machine), socket.create_connection((host, port), 1) as client:
+            return client.recv(100).decode()
+    except OSError as error:
+        return str(error)
 
 
 def check_pods_and_gateway(cluster: SitesCluster, vm: str, *nodes: str) -> None:
@@ -63,9 +70,16 @@ def test_machines_at_home_join_a_master_on_the_vm(tmp_path: Path):
         wait_for_kinds(cluster, {("pi1", "pi2"): "lan", ("pi1", "vm"): "nat"})
         assert addresses(cluster, "pi1")["InternalIP"] == "192.168.1.11"
         check_pods_and_gateway(cluster, vm, "vm", "pi1", "pi2")
+        # A node port of an IPv4 Service answers at the VM's only address.
+        cluster.apply(service("public", "", type="NodePort", selector={"node": "pi1"}))
+        node_port = cluster.read("service", "public")["spec"]["ports"][0]["nodePort"]
+        until(lambda: greeting_at(cluster, "laptop", vm, node_port), lambda found: found.startswith("pi1 "))
         # The masters replicate between an IPv4 and an IPv6 address.
         cluster.start_master("pi1")
-        until(lambda: cluster.cli("member", "list"), lambda found: "learner" not in found.lower())
+        until(
+            lambda: cluster.cli("member", "list"),
+            lambda found: "192.168.1.11" in found and "learner" not in found.lower(),
+        )
 
 
 def test_the_vm_joins_a_cluster_at_home(tmp_path: Path):

@@ -16,6 +16,7 @@ import pytest
 from orchestra.objects.network.sites import MESH_PORT
 from scripts.site_network.layout import Lan, PublicMachine
 from tests.integration.mesh.clusters import (
+    DATAGRAM_PORT,
     PAYLOAD,
     connected,
     echo,
@@ -26,7 +27,7 @@ from tests.integration.netns_cluster import until
 from tests.integration.sites_cluster import SitesCluster
 from tests.needs import needs, needs_sites
 
-pytestmark = [needs_sites, needs("wg")]
+pytestmark = [needs_sites, needs("wg", "wg-quick")]
 
 SITES = [PublicMachine("vm"), PublicMachine("web"), Lan("home", ["pi", "nas"])]
 TUNNEL_ADDRESSES = {"vm": "100.64.0.1", "pi": "100.64.0.2"}
@@ -156,9 +157,11 @@ def check_both_work(cluster: SitesCluster) -> None:
         "nft add chain ip closed in '{ type filter hook input priority 0; }'",
         f"nft add rule ip closed in udp dport {MESH_PORT} drop",
     )
-    for client, server in (("pi", "vm"), ("vm", "pi")):
-        wait_for_source(cluster, client, server, TUNNEL_ADDRESSES[server], TUNNEL_ADDRESSES[client])
-    shell(cluster, "vm", "nft delete table ip closed")
+    try:
+        for client, server in (("pi", "vm"), ("vm", "pi")):
+            wait_for_source(cluster, client, server, TUNNEL_ADDRESSES[server], TUNNEL_ADDRESSES[client])
+    finally:
+        shell(cluster, "vm", "nft delete table ip closed")
 
 
 def check_exit_node(cluster: SitesCluster) -> None:
@@ -181,7 +184,10 @@ def test_tailscale_keeps_its_subnet_routes_and_its_exit_node(cluster: SitesClust
 
 
 def test_a_full_tunnel_of_wg_quick_may_start_later_and_have_any_port_and_mark(cluster: SitesCluster):
+    # Until the agent sees the tunnel, its packets enter the mesh. They have to leave it again.
+    cluster.stop("pi")
     with tunnel(cluster, 4444, "FwMark = 77"):
+        cluster.start_agent("pi")
         check_both_work(cluster)
         check_exit_node(cluster)
     # The rules do not creep forward with each start of the tunnel.
@@ -205,3 +211,26 @@ def test_a_node_still_routes_for_others_to_another_node_but_not_through_the_mesh
     shell(cluster, "pi", f"nft add rule ip owner leaving ip saddr {network.address('nas')} masquerade")
     shell(cluster, "nas", f"ip route add {network.address('vm')} via {network.address('pi')}")
     wait_for_source(cluster, "nas", "vm", network.address("vm"), network.public_address("home"))
+
+
+@pytest.mark.parametrize("port", [41641, 51820])
+def test_a_program_that_happens_to_get_the_usual_port_of_a_vpn_stays_in_the_mesh(
+    cluster: SitesCluster, port: int
+):
+    def source_of_datagram() -> str:
+        with cluster.network.entered("vm"):
+            receiver = socket.socket(type=socket.SOCK_DGRAM)
+        with cluster.network.entered("pi"):
+            sender = socket.socket(type=socket.SOCK_DGRAM)
+        with receiver, sender:
+            receiver.bind(("", DATAGRAM_PORT))
+            receiver.settimeout(1)
+            sender.bind(("", port))
+            sender.sendto(PAYLOAD, (cluster.network.address("vm"), DATAGRAM_PORT))
+            try:
+                return receiver.recvfrom(100)[1][0]
+            except TimeoutError:
+                return ""
+
+    # The agents may not have noticed yet that the tunnel of another test has ended.
+    until(source_of_datagram, lambda found: found.startswith("10.95."))

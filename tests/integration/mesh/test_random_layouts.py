@@ -111,9 +111,3 @@ def test_each_pair_of_pods_connects_or_doctor_says_why(seed: int, tmp_path: Path
             with cluster.network.entered(machine):
                 listen(servers)
         until(lambda: faults(cluster, layout, pod_ips), lambda found: not found, what="the paths")
-        print(
-            {
-                pair: (each["kind"], each["relay"], each.get("secondRelay"))
-                for pair, each in paths(cluster).items()
-            }
-        )

@@ -14,6 +14,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.mesh.guard import guard_commands
 from orchestra_agent.network.mesh.members import check_invitation, plan_mesh
+from orchestra_agent.network.mesh.other_vpns import SourcePorts
 from orchestra_agent.network.mesh.path_report import describe_paths
 from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.network.mesh.routes import wanted_routes, wanted_rules
@@ -71,7 +72,9 @@ def mesh_members(data):
     plan = plan_mesh(pb.Mesh.FromString(data), "pi", _TOPOLOGY, _INTERFACE)
     assert _INTERFACE.ip not in plan.private_addresses | plan.public_addresses | plan.same_site_addresses
     assert not any(ip in _INTERFACE.network for ip in plan.private_addresses | plan.public_addresses)
-    for elements in re.findall(r"elements = \{(.*?)\};", guard_commands(_NAMES, plan, ())[-1], re.DOTALL):
+    for elements in re.findall(
+        r"elements = \{(.*?)\};", guard_commands(_NAMES, plan, SourcePorts())[-1], re.DOTALL
+    ):
         assert re.fullmatch(r"[0-9a-f:./, ]+", elements)
     list(wanted_routes(_NAMES, plan, 1))
     wanted_rules(_NAMES, plan, (), 32690)

@@ -4,7 +4,7 @@ The routes already send such packets into WireGuard. The table also drops them i
 a route or a routing rule, and it drops plaintext packets that claim to come from an encrypted peer.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable, Sequence
 from ipaddress import collapse_addresses, ip_network
 from typing import Final
 
@@ -23,11 +23,11 @@ PROBE_PORT: Final = 7073
 CHAIN: Final = "leaving"
 
 
-def guard_commands(names: KernelNames, plan: MeshPlan, wireguard_ports: Collection[int]) -> list[str]:
-    """Returns the nft commands that replace the table. The ports are those of other WireGuard devices."""
+def guard_commands(names: KernelNames, plan: MeshPlan, vpn_ports: other_vpns.SourcePorts) -> list[str]:
+    """Returns the nft commands that replace the table."""
     device = f'"{names.mesh_device}"'
     machines = map(ip_network, plan.private_addresses | plan.public_addresses | plan.same_site_addresses)
-    tcp_ports = ", ".join(map(str, dict.fromkeys((SSH_PORT, *plan.control_ports))))
+    tcp_ports = _listed(dict.fromkeys((SSH_PORT, *plan.control_ports)))
     to_own_pods = "\n".join(f"{family_keyword(each.version)} daddr {each} return" for each in plan.own_cidrs)
     mark_transit = f"meta mark set meta mark | {TRANSIT_MARK:#x}"
     of_other_vpns = "\n".join(f"{_has_mark(mark)} return" for mark in other_vpns.MARKS)
@@ -65,6 +65,8 @@ def guard_commands(names: KernelNames, plan: MeshPlan, wireguard_ports: Collecti
         iifname {device} ct state untracked {mark_transit}
         iifname "orch*" return
         iifname "lo" return
+        # A reply from a port that Docker publishes gets this machine's address, and so needs the tunnel.
+        ct direction reply ct status & dnat != 0 return
         ip daddr @machines4 {mark_transit}
         ip6 daddr @machines6 {mark_transit}
     }}
@@ -105,10 +107,12 @@ def guard_commands(names: KernelNames, plan: MeshPlan, wireguard_ports: Collecti
         fib saddr type != local iifname != "orch*" {_has_mark(Mark(TRANSIT_MARK, TRANSIT_MARK))} return
         fib saddr type != local drop
         {of_other_vpns}
-        udp sport {{ {", ".join(map(str, sorted({*other_vpns.PORTS, *wireguard_ports})))} }} return
-        udp dport {{ {", ".join(map(str, other_vpns.PORTS))} }} return
+        udp sport {{ {_listed(vpn_ports.of_all)} }} return
+        # A reply may go to an ordinary client that has got such a port by chance.
+        udp dport {{ {_listed(other_vpns.DESTINATION_PORTS)} }} ct direction original return
         drop
     }}
+    {_full_tunnel_chains(device, vpn_ports.of_full_tunnels)}
     }}"""
     # Deleting a table that does not exist is an error, so it is added first.
     return [f"add table inet {names.mesh_table}", f"delete table inet {names.mesh_table}", table]
@@ -124,6 +128,30 @@ def firewall_matches(names: KernelNames) -> dict[str, list[str]]:
         "FORWARD": [f"-o {device}"],
         "OUTPUT": [f"-p udp -m udp --sport {MESH_PORT}", f"-o {device}"],
     }
+
+
+def _full_tunnel_chains(device: str, ports: Sequence[int]) -> str:
+    """Returns the chains that keep the packets of full tunnels off the mesh's device, in both directions.
+
+    Such a tunnel may enter the mesh before its port is known, and each then carries the other in a loop.
+    Routing rules do not end that, because WireGuard sends through the device on which it has last received.
+    It returns to the routes after 15 s without a reply.
+    """
+    if not ports:
+        return ""
+    return f"""
+    chain to_full_tunnel {{
+        type filter hook input priority 0;
+        iifname {device} udp dport {{ {_listed(ports)} }} drop
+    }}
+    chain from_full_tunnel {{
+        type filter hook output priority 0;
+        oifname {device} udp sport {{ {_listed(ports)} }} drop
+    }}"""
+
+
+def _listed(ports: Iterable[int]) -> str:
+    return ", ".join(map(str, ports))
 
 
 def _has_mark(mark: Mark) -> str:

@@ -268,12 +268,12 @@ class NodeMesh(Actor):
         if not is_assigned(str(plan.local_address)):
             # A route cannot have a source address that the machine lacks.
             plan = plan._replace(local_address=plan.address)
-        wireguard_ports = other_vpns.wireguard_ports()
+        vpn_ports = other_vpns.source_ports()
         try:
-            routes.sync_routes(names, plan, link, wireguard_ports, has_ipv6=is_assigned("::1"))
+            routes.sync_routes(names, plan, link, vpn_ports.of_all, has_ipv6=is_assigned("::1"))
         finally:
             # If a route is missing, only the table keeps its packets from leaving in plaintext.
-            commands = guard.guard_commands(names, plan, wireguard_ports)
+            commands = guard.guard_commands(names, plan, vpn_ports)
             if commands != self._guard_commands or not self._has_guard():
                 nftables.commit(commands)
                 self._guard_commands = commands

@@ -51,12 +51,12 @@ _DEFAULT_PRIORITY: Final = 32690
 
 
 def sync_routes(
-    names: KernelNames, plan: MeshPlan, link: int, wireguard_ports: Collection[int], *, has_ipv6: bool
+    names: KernelNames, plan: MeshPlan, link: int, vpn_ports: Collection[int], *, has_ipv6: bool
 ) -> None:
     """Writes the routes and rules of a plan. Blocks. Raises: OSError.
 
-    `link` is the ifindex of the WireGuard device, or 0 if there is none. `wireguard_ports` are the ports of
-    the machine's other WireGuard devices.
+    `link` is the ifindex of the WireGuard device, or 0 if there is none. `vpn_ports` are the source ports of
+    the machine's other VPNs.
     """
     # The kernel rejects IPv6 routes if IPv6 is turned off.
     wanted = {route for route in wanted_routes(names, plan, link) if has_ipv6 or route.to.version == 4}
@@ -75,7 +75,7 @@ def sync_routes(
         for route in own:
             if (route.to, route.table, route.metric) not in replaced:
                 kernel.delete_route(route)
-        rules = wanted_rules(names, plan, wireguard_ports, first_priority(general_priorities(kernel)))
+        rules = wanted_rules(names, plan, vpn_ports, first_priority(general_priorities(kernel)))
         usable = [rule for rule in rules if has_ipv6 or rule.family == socket.AF_INET]
         set_rules(kernel, MESH_RULE_PRIORITIES, usable)
 
@@ -119,9 +119,7 @@ def first_priority(taken: Collection[int]) -> int:
     return first - _BLOCK_SIZE if first in VPN_RULE_PRIORITIES else first
 
 
-def wanted_rules(
-    names: KernelNames, plan: MeshPlan, wireguard_ports: Collection[int], first: int
-) -> list[Rule]:
+def wanted_rules(names: KernelNames, plan: MeshPlan, vpn_ports: Collection[int], first: int) -> list[Rule]:
     """Returns the rules, in an order in which adding them one by one never diverts an exempt packet."""
     addresses = (plan.address, *plan.private_addresses, *plan.public_addresses, *plan.same_site_addresses)
     cluster = (*plan.cluster_cidrs, *plan.service_cidrs)
@@ -145,7 +143,7 @@ def wanted_rules(
             # A pod's reply from such a port still needs the tunnel, because it has the pod's address.
             rules += [tcp._replace(destination_port=port), tcp._replace(source_port=port, input_device="lo")]
         vpn = udp._replace(priority=encrypted_anyway)
-        rules += [vpn._replace(source_port=port) for port in sorted({*other_vpns.PORTS, *wireguard_ports})]
-        rules += [vpn._replace(destination_port=port) for port in other_vpns.PORTS]
+        rules += [vpn._replace(source_port=port) for port in vpn_ports]
+        rules += [vpn._replace(destination_port=port) for port in other_vpns.DESTINATION_PORTS]
         rules += [Rule(family, mesh_only, MESH_ONLY_TABLE), Rule(family, bypassable, BYPASSABLE_TABLE)]
     return rules
