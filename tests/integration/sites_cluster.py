@@ -101,7 +101,9 @@ class SitesCluster(NetnsCluster):
         """Starts an agent without waiting for it. Only its first start needs a master, for the join string."""
         words = [f"--name={machine}", f"--data-dir={self.directory / machine}"]
         if machine not in self._agents:
-            words.append("--join=" + self.cli("token", "create").strip())
+            # Every master has this computer's host name, under which only a token for that name may join.
+            join = self.cli("token", "create", "--uses=1", f"--description={machine}")
+            words.append(f"--join={join.strip()}")
         self._agents.add(machine)
         self.start(machine, "agent", *words, *flags, through=through)
 
