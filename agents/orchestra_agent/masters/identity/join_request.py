@@ -57,7 +57,7 @@ def _join_at_own_master(arguments: JoinArguments, refusal: BlockingCallError) ->
     _, port = host_and_port(arguments.master)
     try:
         _join(arguments, address=host_port("127.0.0.1", port))
-    except BlockingCallError:
+    except (BlockingCallError, ConnectionRefusedError):
         raise refusal from None
 
 
