@@ -288,8 +288,8 @@ class _Viewer:
                 update.loads.add(
                     key=name.key, used=publisher.used_on(name.name), disk=publisher.disk_of(name.name)
                 )
-        if self._route_rates is not publisher.route_rates or update.HasField("applications"):
-            self._route_rates = publisher.route_rates
+        if self._route_rates is not publisher.polled.route_rates or update.HasField("applications"):
+            self._route_rates = publisher.polled.route_rates
             traffic = self._application_traffic()
             if traffic != self._traffic:
                 self._traffic = traffic
@@ -334,10 +334,10 @@ class _Viewer:
                 )
             )
         if self._sees_masters:
-            summary.masters.extend(publisher.masters)
+            summary.masters.extend(publisher.polled.masters)
             # The time of the last scheduled backup is 0 before the first one, and None without a schedule.
-            if publisher.backup_time is not None:
-                summary.backup_time = publisher.backup_time
+            if publisher.polled.backup_time is not None:
+                summary.backup_time = publisher.polled.backup_time
         limit = self._problems_max or PROBLEMS_DEFAULT
         visible = {kind for kind, resource in _ROUTE_CHECK_RESOURCES.items() if resource in self._granted}
         route_problems = [
@@ -361,7 +361,7 @@ class _Viewer:
         problems.sort(key=lambda problem: problem.state != pb.BAD)
         if self._sees_masters or kinds.NODE in self._listable:
             # Injected faults come first, because they may explain all the rest.
-            problems[:0] = map(_problem_of_finding, self._publisher.fault_findings)
+            problems[:0] = map(_problem_of_finding, self._publisher.polled.fault_findings)
         summary.more_problems += len(route_problems[limit:]) + len(problems[limit:])
         summary.problems.extend(problems[:limit])
         for problem in summary.problems:
@@ -403,14 +403,14 @@ class _Viewer:
     def _master_problems(self) -> Iterator[pb.Problem]:
         publisher = self._publisher
         if self._sees_masters:
-            is_bad = any(each.state == pb.BAD for each in publisher.masters)
-            yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.master_findings)
-            yield from (_problem_of_finding(each, is_bad=True) for each in publisher.actor_findings)
+            is_bad = any(each.state == pb.BAD for each in publisher.polled.masters)
+            yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.polled.master_findings)
+            yield from (_problem_of_finding(each, is_bad=True) for each in publisher.polled.actor_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
-            yield from map(_problem_of_finding, publisher.sign_in_findings)
+            yield from map(_problem_of_finding, publisher.polled.sign_in_findings)
             # They name the data of all namespaces.
             if self._sees_all_pods and kinds.PERSISTENT_VOLUME in self._listable:
-                yield from publisher.backup_problems
+                yield from publisher.polled.backup_problems
 
     def _node_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
         publisher = self._publisher
@@ -421,11 +421,11 @@ class _Viewer:
             yield from (
                 _problem_of_finding(each) for each in node_findings if not each.problem.endswith(" not ready")
             )
-            yield from map(_problem_of_finding, publisher.mesh_findings)
+            yield from map(_problem_of_finding, publisher.polled.mesh_findings)
             yield from map(_problem_of_finding, publisher.disk_findings)
             # They name the objects of all namespaces.
             if self._sees_all_pods:
-                yield from map(_problem_of_finding, publisher.exposure_findings)
+                yield from map(_problem_of_finding, publisher.polled.exposure_findings)
 
     def _application_problems(self, summary: pb.Summary, explained: set[ObjectName]) -> Iterator[pb.Problem]:
         """`explained` has the applications for which the caller gets the problem of a Service or a route."""

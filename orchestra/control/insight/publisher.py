@@ -30,22 +30,20 @@ from orchestra.base.errors import InternalError, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.cards import allocatable_of
 from orchestra.control.insight.cluster_index import ClusterIndex
+from orchestra.control.insight.polls import PolledState
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
-from orchestra.objects.findings.cluster import DiskUsage, actor_findings, disk_findings, node_findings
+from orchestra.objects.findings.cluster import DiskUsage, disk_findings, node_findings
 from orchestra.objects.findings.failed_checks import failed_check_findings
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.masters import master_findings, sign_in_outage
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, storage
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.insight.route_checks.monitor import RouteCheckMonitor, RouteProblem
-    from orchestra.control.insight.route_rates import RouteRates
 
 # How often the nodes' resource usage is published.
 _USAGE_SECONDS: Final = 5.0
@@ -108,34 +106,20 @@ class OverviewPublisher:
         self._sources = sources
         self._hub = sources.hub
         self._route_monitor: RouteCheckMonitor | None = None
-        self._masters = masters
+        self.polled = PolledState(sources, masters)
         self.checks = Checks()
         # Separate from `checks`, because they may run in a thread.
         self._node_and_volume_checks = Checks()
         self.index = ClusterIndex(self._hub.informers, self._clock)
         self.node_and_volume_findings = NodeAndVolumeFindings()
-        self.masters: Sequence[pb.Master] = ()
-        self.master_findings: Sequence[Finding] = ()
-        self.actor_findings: Sequence[Finding] = ()
-        self.fault_findings: Sequence[Finding] = ()
         self.disk_findings: Sequence[Finding] = ()
-        self.sign_in_findings: Sequence[Finding] = ()
         # The destinations of notifications that keep failing. The notifier sets it.
         self.destination_findings: Sequence[Finding] = ()
-        # The problems of the WireGuard mesh between the nodes.
-        self.mesh_findings: Sequence[Finding] = ()
-        # What is open although nobody has asked for it.
-        self.exposure_findings: Sequence[Finding] = ()
-        # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
-        self.backup_time: int | None = None
-        self.backup_problems: Sequence[pb.Problem] = ()
         # The wall time of the last publication, in seconds.
         self.now = 0.0
         # The total usage of all nodes, refreshed every _USAGE_SECONDS, and a counter of those refreshes.
         self.used = pb.Amounts()
         self.usage_version = 0
-        # The requests of the last minute, refreshed as often. It is None while there are none.
-        self.route_rates: RouteRates | None = None
         # Caches the overview's summary (counts by health, and the worst problems) until the next publication.
         # Streams with the same request and permissions share an entry.
         self.summaries: dict[object, pb.Summary] = {}
@@ -248,9 +232,7 @@ class OverviewPublisher:
     def _drop_state(self) -> None:
         """Drops the index and the route monitor, to free their memory."""
         self._route_monitor = None
-        self.route_rates = None
-        self.mesh_findings = ()
-        self.exposure_findings = ()
+        self.polled.drop_large_results()
         self.checks.failures.clear()
         self.index.clear()
         self.index = ClusterIndex(self._hub.informers, self._clock)
@@ -310,17 +292,8 @@ class OverviewPublisher:
     def _state_besides_index(self) -> tuple[object, ...]:
         return (
             self.node_and_volume_findings,
-            self.masters,
-            self.master_findings,
-            self.actor_findings,
-            self.fault_findings,
-            self.mesh_findings,
-            self.exposure_findings,
-            self.sign_in_findings,
-            self.backup_time,
-            self.backup_problems,
+            self.polled.values(),
             self.route_problems,
-            self.route_rates,
             self.failed_checks,
         )
 
@@ -355,15 +328,15 @@ class OverviewPublisher:
     async def _start_polls(self, tasks: Supervisor) -> None:
         """Polls what no informer reports. Returns when each poll that finds problems has run once."""
         polls = (
-            ("masters", "the masters", self._poll_masters, _TICK_SECONDS),
-            ("faults", "injected faults", self._poll_faults, _TICK_SECONDS),
-            ("actors", "the masters' actors", self._poll_actors, _TICK_SECONDS),
-            ("backups", "the backups", self._poll_backups, _TICK_SECONDS),
-            ("mesh", "the mesh", self._poll_mesh, _USAGE_SECONDS),
-            ("exposure", "the exposure", self._poll_exposure, _USAGE_SECONDS),
-            ("sign-in", "the sign-in provider", self._poll_sign_in, _SIGN_IN_SECONDS),
+            ("masters", "the masters", self.polled.poll_masters, _TICK_SECONDS),
+            ("faults", "injected faults", self.polled.poll_faults, _TICK_SECONDS),
+            ("actors", "the masters' actors", self.polled.poll_actors, _TICK_SECONDS),
+            ("backups", "the backups", self.polled.poll_backups, _TICK_SECONDS),
+            ("mesh", "the mesh", self.polled.poll_mesh, _USAGE_SECONDS),
+            ("exposure", "the exposure", self.polled.poll_exposure, _USAGE_SECONDS),
+            ("sign-in", "the sign-in provider", self.polled.poll_sign_in, _SIGN_IN_SECONDS),
         )
-        rates = "the routes' traffic", self._poll_route_rates, _USAGE_SECONDS
+        rates = "the routes' traffic", self.polled.poll_route_rates, _USAGE_SECONDS
         tasks.start("traffic", partial(self._repeat, *rates, asyncio.Event()))
         first_runs = [asyncio.Event() for _ in polls]
         for (actor, name, poll, pause_seconds), has_run in zip(polls, first_runs, strict=True):
@@ -382,81 +355,6 @@ class OverviewPublisher:
             if before != self._state_besides_index:
                 self.index.changed.set()
             await asyncio.sleep(pause_seconds)
-
-    async def _poll_route_rates(self) -> None:
-        """Asks the nodes that run the ingress proxy for their rates."""
-        rates = None
-        # A node's report is empty while the node has no routes.
-        if any(self._hub.routes.reports.values()):
-            await import_in_thread("orchestra.control.insight.route_monitoring")
-            from orchestra.control.insight.route_monitoring import current_rates
-
-            rates, _ = await current_rates(self._hub)
-        if rates or self.route_rates:
-            self.route_rates = rates or None
-
-    async def _poll_mesh(self) -> None:
-        """Asks the members of the mesh for their paths."""
-        assigner = self._hub.sites
-        if assigner.mesh is None and len(assigner.index.sizes) <= 1:
-            self.mesh_findings = ()
-            return
-        await import_in_thread("orchestra.control.agents.mesh.administration")
-        from orchestra.control.agents.mesh.administration import problems
-
-        self.mesh_findings = await problems(assigner, self._hub.usage_queries)
-
-    async def _poll_exposure(self) -> None:
-        await import_in_thread("orchestra.control.insight.exposure.listing")
-        from orchestra.control.insight.exposure.listing import exposure_findings
-
-        self.exposure_findings = await exposure_findings(self._sources, self._masters)
-
-    async def _poll_sign_in(self) -> None:
-        """Checks the sign-in provider, if routes depend on it."""
-        edge = self._sources.edge()
-        routes = [] if edge is None else edge.table.sign_in_sources()
-        check = self._masters.sign_in_problem
-        problem = await check() if routes and check is not None else ""
-        self.sign_in_findings = [sign_in_outage(problem, len(routes))] if problem else ()
-
-    async def _poll_masters(self) -> None:
-        # There are no members with an external etcd.
-        members = self._masters.members()
-        # `views` is for comparing the Raft membership that each master reports. The overview skips that.
-        self.master_findings = list(master_findings(members, views={}))
-        self.masters = [
-            pb.Master(
-                name=each.name or each.id,
-                address=each.api_address,
-                leads=each.leader,
-                state=_member_state(each),
-            )
-            for each in sorted(members, key=lambda member: member.name)
-        ] or [pb.Master(name=self._masters.own_name, leads=True, state=pb.WELL)]
-
-    async def _poll_faults(self) -> None:
-        if self._masters.faults is not None:
-            self.fault_findings = await self._masters.faults()
-
-    async def _poll_actors(self) -> None:
-        if self._masters.actor_trees is not None:
-            trees = await self._masters.actor_trees()
-            self.actor_findings = [each for tree in trees for each in actor_findings(tree)]
-
-    async def _poll_backups(self) -> None:
-        if self._masters.backups is not None:
-            report = await self._masters.backups()
-            self.backup_time = report.last_time
-            self.backup_problems = [
-                pb.Problem(
-                    state=pb.BUSY if each.is_warning else pb.BAD,
-                    text=each.text,
-                    remedy=each.remedy,
-                    id=each.id,
-                )
-                for each in report.problems
-            ]
 
     def used_on(self, node: str) -> pb.Amounts | None:
         """Returns a node's usage from its last heartbeat, or None if it sends none."""
@@ -489,10 +387,3 @@ class OverviewPublisher:
         cores = sum(each.cpu_millis for each in usages) / 1000
         memory = sum(each.memory_bytes for each in usages)
         return pb.Amounts(cores=cores, memory_bytes=memory)
-
-
-def _member_state(member: api.ClusterMember) -> pb.State.ValueType:
-    """Returns BAD for a master with a problem, BUSY for one that does not vote yet, and otherwise WELL."""
-    if member.problem or not member.started or (member.HasField("active") and not member.active):
-        return pb.BAD
-    return pb.BUSY if member.learner else pb.WELL

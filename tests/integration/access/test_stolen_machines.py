@@ -34,8 +34,8 @@ RELAY = """
 import select, socket, sys
 from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
 tag_as_relay(is_relay=True)
-listener = socket.create_server(("127.0.0.2", int(sys.argv[1])))
-print(flush=True)
+listener = socket.create_server(("127.0.0.2", int(sys.argv[2])))
+print(listener.getsockname()[1], flush=True)
 client, master = listener.accept()[0], socket.create_connection(("127.0.0.1", int(sys.argv[1])))
 while data := (ready := select.select([client, master], [], [])[0][0]).recv(65536):
     (master if ready is client else client).sendall(data)
@@ -261,19 +261,21 @@ async def test_a_join_token_gets_a_masters_name_only_if_it_was_made_for_it(tmp_p
             await master.node(name, await join_token(master), key)
 
 
-async def test_an_agent_behind_nat_gets_a_masters_name_on_that_masters_machine(
-    master, tmp_path_factory, caplog
+@pytest.mark.parametrize("is_at_master", [True, False])
+async def test_an_agent_behind_nat_gets_a_masters_name_only_on_that_masters_machine(
+    master, tmp_path_factory, caplog, is_at_master
 ):
     port = master.address.rpartition(":")[2]
     join_string = (await master.owner.create_join_token()).join_string
     data_dir = str(tmp_path_factory.mktemp("agent"))
     relay = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", RELAY, port, stdout=asyncio.subprocess.PIPE
+        sys.executable, "-c", RELAY, port, port if is_at_master else "0", stdout=asyncio.subprocess.PIPE
     )
     try:
-        assert await relay.stdout.readline()
-        arguments = JoinArguments(data_dir, "m1", f"127.0.0.2:{port}", join_string, "", only_own_master=False)
-        assert await run_join_process(arguments) == (JoinExitCode.JOINED, "")
+        address = f"127.0.0.2:{int(await relay.stdout.readline())}"
+        arguments = JoinArguments(data_dir, "m1", address, join_string, "", only_own_master=False)
+        code, message = await run_join_process(arguments)
+        assert (code == JoinExitCode.JOINED, "master" in message) == (is_at_master, not is_at_master), message
     finally:
         if relay.returncode is None:
             relay.kill()

@@ -1,8 +1,12 @@
 """The warnings about what is open although nobody has asked for it. It is pure."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
+from orchestra import __version__
+from orchestra.base.versions import orchestra_version_of
+from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
 from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
 
@@ -35,8 +39,15 @@ def _name_of(opening: pb.Opening) -> str:
     return f"port {opening.ports[0]} ({owner})" if opening.type == pb.Opening.PORT else owner
 
 
-def old_agent_findings(public_nodes: Sequence[str]) -> Iterator[Finding]:
+def old_agent_findings(nodes: Iterable[core.Node]) -> Iterator[Finding]:
     """Yields a warning about the public nodes whose agents keep nothing private."""
+    public_nodes = sorted(
+        node.metadata.name
+        for node in nodes
+        if PUBLIC_ADDRESS_LABEL not in node.metadata.labels
+        and orchestra_version_of(node.status.nodeInfo.kubeletVersion) not in ("", __version__)
+        and public_address_of(node) is not PublicAddress.NONE
+    )
     if public_nodes:
         yield Finding(
             f"every port and host name is open to the internet at {abbreviate_names(public_nodes)}: "

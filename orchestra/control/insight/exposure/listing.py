@@ -3,11 +3,8 @@
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Final
 
-from orchestra import __version__
 from orchestra.aio.time_slicing import iterate_time_sliced
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.insight.exposure import findings
 from orchestra.control.insight.exposure.hosts import host_openings
 from orchestra.control.insight.exposure.own_ports import Listeners, network_openings, own_openings
 from orchestra.control.insight.exposure.ports import host_port_openings, service_openings
@@ -18,9 +15,8 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
 from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
-from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
 from orchestra.objects.exposure.policy import stored_policy
-from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
@@ -61,22 +57,10 @@ async def list_exposure(sources: InsightSources, masters: MastersInfo) -> pb.Exp
     return response
 
 
-async def exposure_findings(sources: InsightSources, masters: MastersInfo) -> list[Finding]:
-    """Returns the warnings for the overview. They name objects of all namespaces."""
-    informers = sources.hub.informers
-    old = [
-        node.metadata.name
-        for node in informers.of(kinds.NODE).list()
-        if PUBLIC_ADDRESS_LABEL not in node.metadata.labels
-        and orchestra_version_of(node.status.nodeInfo.kubeletVersion) not in ("", __version__)
-        and public_address_of(node) is not PublicAddress.NONE
-    ]
-    found = list(findings.old_agent_findings(sorted(old)))
-    policy = stored_policy(informers.of(kinds.SERVICE_CIDR).get("", KUBERNETES))
-    if policy is not None and policy.inherited_sites:
-        survey = await _Survey.of(sources, masters)
-        found += findings.inherited_findings([it async for it in survey.openings() if it.inherited_at])
-    return found
+async def inherited_openings(sources: InsightSources, masters: MastersInfo) -> list[pb.Opening]:
+    """Returns what is open only since an upgrade, in all namespaces."""
+    survey = await _Survey.of(sources, masters)
+    return [each async for each in survey.openings() if each.inherited_at]
 
 
 async def _may_see(permissions: CallerPermissions, opening: pb.Opening) -> bool:

@@ -9,8 +9,9 @@ from orchestra.base.errors import Forbidden
 from orchestra.cli.printing.exposure import footnotes, openings_table
 from orchestra.control.edge.route_table import HostPart, rank_rule
 from orchestra.control.insight.exposure.hosts import sign_in_of
-from orchestra.control.insight.exposure.listing import exposure_findings, list_exposure
+from orchestra.control.insight.exposure.listing import list_exposure
 from orchestra.control.insight.exposure.reach import NAMES_MAX, Nodes, Reach
+from orchestra.control.insight.polls import PolledState
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.exposure.policy import DEFAULT_SCOPE, INHERITED_SITES, INHERITED_UNTIL, Policy
@@ -58,6 +59,11 @@ class Home:
 
     async def listing(self):
         return await list_exposure(self.sources, MASTERS)
+
+    async def findings(self):
+        polled = PolledState(self.sources, MASTERS)
+        await polled.poll_exposure()
+        return polled.exposure_findings
 
     async def reaches(self):
         openings = (await self.listing()).openings
@@ -109,7 +115,7 @@ async def test_a_vm_that_joins_serves_only_what_is_created_later_or_chosen():
         reaches = await cluster.reaches()
         assert (reaches["old.org"][0], reaches["new.org"][0]) == ("INTERNET", "PRIVATE")
         assert [await leader.addresses(name) for name in ("old", "new")] == [[VM], [PI]]
-        assert await exposure_findings(cluster.sources, MASTERS) == []
+        assert await cluster.findings() == ()
 
 
 async def test_a_published_port_is_public_and_listed_at_the_vm_only_while_its_pod_is_there():
@@ -153,7 +159,7 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined - 1))
         assert (await cluster.reaches())["nas.home.arpa"] == ("FORWARDED", ["pi"])
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_UNTIL, str(joined))
-        (finding,) = await exposure_findings(cluster.sources, MASTERS)
+        (finding,) = await cluster.findings()
         assert finding.problem.endswith(
             "before the upgrade: nas.home.arpa, port 10256 (health checks), pods, cluster IPs"
         )
@@ -165,7 +171,7 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
         assert await cluster.leader.addresses("lan") == [VM]
 
         await cluster.annotate(SERVICE_CIDR, "kubernetes", INHERITED_SITES, "")
-        assert await exposure_findings(cluster.sources, MASTERS) == []
+        assert await cluster.findings() == ()
         assert await cluster.leader.addresses("lan") == [PI]
 
 
@@ -177,7 +183,7 @@ async def test_an_older_agent_is_listed_as_serving_everything():
         assert "Nothing is private at vm, where the agent is too old for that." in footnotes(
             await cluster.listing()
         )
-        (finding,) = await exposure_findings(cluster.sources, MASTERS)
+        (finding,) = await cluster.findings()
         assert "open to the internet at vm" in finding.problem
 
 

@@ -66,7 +66,9 @@ async def test_a_dead_node_stands_for_its_applications_and_ends_none_of_its_prob
         await cluster.leader.create(service("web", "web", 8080), site("web"))
         await cluster.objects.mutate(NODE, "", "n1", lambda node: setattr(node.spec, "unschedulable", True))
         assert not (await survey_of(cluster)).reports
-        cluster.term.publisher.backup_problems = [Problem(id="backups/incomplete/n1", text="It lacks a.")]
+        cluster.term.publisher.polled.backup_problems = [
+            Problem(id="backups/incomplete/n1", text="It lacks a.")
+        ]
         assert list((await survey_of(cluster)).reports) == [("", "backups/incomplete/n1")]
         await cluster.agent.disconnect()
         await asyncio.sleep(60)
