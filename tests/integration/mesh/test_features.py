@@ -43,7 +43,9 @@ def greeting_from(cluster: SitesCluster, machine: str, host: str, port: int) -> 
 def service(name: str, port: int, **spec: object) -> dict:
     ports = [{"port": port, "targetPort": POD_PORT, **({"nodePort": 30080} if not spec else {})}]
     spec = {"type": "LoadBalancer", "selector": {"app": "echo"}, "ports": ports, **spec}
-    return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
+    # By default, the VM serves neither a private pool's node ports nor the ports of pods elsewhere.
+    metadata = {"name": name, "annotations": {"orchestra.dev/exposure": "public"}}
+    return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
 
 def test_addresses_images_and_volumes(tmp_path: Path):
