@@ -51,8 +51,8 @@ def _public_key(files: IdentityFiles) -> bytes:
 def _join_at_own_master(arguments: JoinArguments, refusal: BlockingCallError) -> None:
     """Repeats a join over loopback, or raises `refusal`.
 
-    A master's name is only for a caller whom that master finds among the processes of its own machine. It
-    cannot do that for a call that has come through NAT, or has gone to another master.
+    A master gives its own name only to a local process. It cannot identify that process if the call has come
+    through NAT, or has gone to another master.
     """
     _, port = host_and_port(arguments.master)
     try:

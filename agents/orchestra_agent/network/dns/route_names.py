@@ -24,7 +24,7 @@ Ask = Callable[[DnsQuestion], Awaitable[DnsAnswer]]
 
 
 async def leads_to_proxy(name: Name, route: RouteName, clients: Clients, ask: Ask) -> bool:
-    """Whether the route's addresses replace those that `ask` gets from the machine's resolvers."""
+    """Whether a name resolves to the proxy, instead of the answer that `ask` gets from upstream DNS."""
     if is_private_host(b".".join(name).decode("latin-1")):
         return True
     answers = await _address_answers(name, ask)

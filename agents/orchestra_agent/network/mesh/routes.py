@@ -6,8 +6,8 @@ WireGuard's own packets go to the same addresses, and must not enter the tunnel.
 1. A packet that this node relays returns into the device, even if its destination is on this LAN. The
    destination accepts it only from there.
 2. Packets for pods and Services use the main table, which another VPN's default route would hide.
-3. These skip the remaining rules: WireGuard's packets, those that another VPN marks as its own, and those
-   that the machine routes for others, as an exit node or for Docker.
+3. The remaining rules are skipped for WireGuard's packets, packets with another VPN's mark, and packets
+   that the machine forwards as an exit node or for Docker.
 4. MESH_ONLY_TABLE has the mesh's range and the private addresses at other sites.
 5. SSH, the connections to the masters and other VPNs' ports skip the remaining rule. They are encrypted
    anyway, and this way they reach a public address even while the mesh is down.

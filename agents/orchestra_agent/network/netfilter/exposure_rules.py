@@ -59,7 +59,7 @@ class ExposureTable:
                     self._emit(f"add rule {self._table} {chain} {rule}")
 
     def set_private_sockets(self, owner: Hashable, frontends: Iterable[NatFrontend]) -> None:
-        """Replaces an owner's private ports, apart from those that its NAT targets make private."""
+        """Replaces an owner's private listening ports. `retarget` handles its ports with NAT."""
         elements = list(map(_private_element, frontends))
         self._replace(self._sockets.pop(owner, ()), elements)
         if elements:

@@ -77,7 +77,7 @@ class _Option(NamedTuple):
 
 
 def parse_chains(listing: Iterable[str], version: int) -> dict[str, list[Rule]]:
-    """Returns the rules of each chain, without those that no first packet can match."""
+    """Returns the rules of each chain, except rules that cannot match a new connection."""
     chains: dict[str, list[Rule]] = {"INPUT": []}
     for line in listing:
         match _WORD.findall(line):

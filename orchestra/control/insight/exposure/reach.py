@@ -118,4 +118,4 @@ class Reach:
             return pb.Opening.INTERNET, f"the internet, at {abbreviate_names(sorted(self._on_internet))}"
         if is_public(address) and ":" not in address:
             return pb.Opening.INTERNET, "the internet"
-        return pb.Opening.FORWARDED, "private networks, and whom a router lets in"
+        return pb.Opening.FORWARDED, "private networks, or through port forwarding"
