@@ -116,11 +116,12 @@ def dependencies() -> list[str]:
 def expression_libraries() -> list[str]:
     """What masters need for CEL and patterns, where it has wheels. Without it they refuse expressions.
 
-    The wheels need glibc 2.27. No marker says that, so a package that is built on another Linux lacks them.
+    The wheels need glibc 2.27 and 64-bit programs. No marker says that: `platform_machine` is the kernel's.
+    So a package that is built on another Linux lacks them.
     """
     libc, release = libc_ver()
     if sys.platform == "linux" and (
-        libc != "glibc" or [int(part) for part in release.split(".")[:2]] < [2, 27]
+        sys.maxsize < 2**32 or libc != "glibc" or [int(part) for part in release.split(".")[:2]] < [2, 27]
     ):
         return []
     marker = "sys_platform == 'linux' and (platform_machine == 'x86_64' or platform_machine == 'aarch64')"

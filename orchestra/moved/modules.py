@@ -595,6 +595,8 @@ MOVED = {
     "orchestra.hosts.doctor.certificates": "orchestra.objects.findings.certificates",
     "orchestra.hosts.doctor.group": "orchestra.hosts.doctor.between_hosts",
     "orchestra.hosts.doctor.here": "orchestra.hosts.doctor.local_machine",
+    "orchestra.hosts.fleet.bundles.conda": "orchestra.locked.conda",
+    "orchestra.hosts.fleet.bundles.conda_packages": "orchestra.locked.conda_packages",
     "orchestra.hosts.fleet.bundles.maker": "orchestra.hosts.fleet.bundles.builder",
     "orchestra.hosts.fleet.changes": "orchestra.hosts.fleet.rolling_changes",
     "orchestra.hosts.fleet.checks": "orchestra.hosts.fleet.preflight",

@@ -58,6 +58,8 @@ def make_checkout(checkout: Path) -> None:
     ):
         (checkout / path).parent.mkdir(parents=True, exist_ok=True)
         (checkout / path).touch()
+    (checkout / "orchestra/locked").mkdir()
+    (checkout / "orchestra/locked/libraries.txt").write_text("library==1\nurllib3==1\n")
     (checkout / "pyproject.toml").write_text(PYPROJECT)
     (checkout / "backend.py").write_text(BACKEND)
     (checkout / "scripts/generators/page_libraries.py").write_text(FETCHER)

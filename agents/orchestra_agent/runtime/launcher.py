@@ -51,10 +51,11 @@ HELD_BY_SPAWNER: list[int] = []
 def spawner_program() -> list[str]:
     """Returns the command line of this version's spawner.
 
-    The last argument is a checksum of its code, by which the agent notices an outdated running spawner.
+    The last argument is a checksum of its code and of its Python's path. By that, the agent notices an
+    outdated running spawner.
     """
     root = str(_SPAWNER.parents[2])
-    checksum = _source_checksum(str(_SPAWNER), checksum=0)
+    checksum = _source_checksum(str(_SPAWNER), zlib.crc32(os.fsencode(sys.base_prefix)))
     return [sys.executable, "-I", "-S", "-X", "utf8", "-c", _BOOTSTRAP, root, f"{checksum:08x}"]
 
 

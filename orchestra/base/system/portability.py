@@ -47,10 +47,15 @@ def has_screen() -> bool:
 
 
 def cpu_architecture() -> str:
-    """Returns this computer's CPU architecture as Linux's `uname -m` names it, such as x86_64."""
+    """Returns this computer's CPU architecture as Linux's `uname -m` names it, such as x86_64.
+
+    For a 32-bit Linux under a 64-bit kernel, it is the architecture of the programs.
+    """
     import platform
 
     name = platform.machine().lower()
+    if IS_LINUX and sys.maxsize < 2**32:
+        return {"x86_64": "i686", "aarch64": "armv7l", "armv8l": "armv7l"}.get(name, name)
     return {"amd64": "x86_64", "arm64": "aarch64", "x86": "i686"}.get(name, name)
 
 

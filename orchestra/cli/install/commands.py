@@ -25,6 +25,7 @@ from orchestra.client import Client
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.kept_projects import DataObject, read_data_objects
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import LOCAL_MASTER, MANAGED_FLAGS, is_older
@@ -174,7 +175,7 @@ Or do either from here, over SSH:
 
 def release_advice(installed: str, running: str) -> str:
     """Returns what to tell a user who runs another release than the installed one, or ""."""
-    if installed == running:
+    if build_of(installed) == running:
         return ""
     if is_older(running, than=installed):
         return f"This machine keeps {installed}, which is newer than this {running}."

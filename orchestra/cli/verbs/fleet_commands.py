@@ -21,6 +21,7 @@ from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.kept_projects import read_data_objects
@@ -29,7 +30,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restic import ensure_restic
-from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
+from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_upgrade
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.sites.status import path_problems, read_status
 from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
@@ -118,7 +119,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
     await renew_entries(
         KnownCluster(context.server.split(","), saved.name), credentials_of_context(context), session.warn
     )
-    if len({each.installed.release for each in fleet.working}) > 1:
+    if len({build_of(each.installed.release) for each in fleet.working}) > 1:
         session.warn("warning: the hosts run different releases: run `orchestra fleet upgrade`")
     session.print_line(f"If this computer is lost, run on another: orchestra user revoke {admin_name}")
     session.print_line(f'The context "{saved.name}" is in use. Next: orchestra get nodes')
@@ -241,13 +242,14 @@ async def upgrade(session: Session) -> int:
         await ensure_restic(bundles, remote, fleet.remotes, dry_run=options.dry_run)
         if remote.facts.is_in_mesh:
             await ensure_wireguard(bundles, remote, dry_run=options.dry_run)
-        if remote.installed.release == release and not remote.installed.fallback:
-            remote.show_step(f"runs {release} already")
-        elif options.dry_run:
+        is_current = build_of(remote.installed.release) == release and not remote.installed.fallback
+        if options.dry_run and not is_current:
             remote.show_step(f"would go from {remote.installed.release} to {release}")
-        else:
-            release_by_host[remote] = await copy_release(bundles, remote)
+        elif not options.dry_run and (copied := await copy_upgrade(bundles, remote)):
+            release_by_host[remote] = copied
             remote.show_step("waits for its turn")
+        else:
+            remote.show_step(f"runs {remote.installed.release} already")
 
     async with connect_to_fleet(session, _load_existing_fleet(session), changes=not options.dry_run) as fleet:
         await _inspect_hosts(fleet)

@@ -61,6 +61,9 @@ class MachineFacts:
     # The path and the version of the newest Python that the script has found.
     python: str = ""
     python_version: tuple[int, ...] = ()
+    # The same for the Python of the installed Orchestra, with all links resolved.
+    release_python: str = ""
+    release_python_version: tuple[int, ...] = ()
     # The IP address at which other hosts most likely reach the machine.
     address: str = ""
     # The first address of the device with the default route, IPv4 before IPv6.
@@ -181,6 +184,8 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         libc_version=_version(libc),
         python=python,
         python_version=version,
+        release_python=joined("release_python").partition(" ")[2],
+        release_python_version=_version(joined("release_python")),
         address=next(filter(_is_reachable, address_candidates), ""),
         default_address="".join(lines["address"][:1]),
         # The key "own" has the addresses with global scope that `ip address` lists.

@@ -40,6 +40,8 @@ for name in /usr/bin/python3 python3 python3.15 python3.14 python3.13 python3.12
 print("python %d.%d.%d " % sys.version_info[:3] + sys.executable)
 sys.exit(sys.version_info < (3, 11))' && break
 done
+/opt/orchestra/current/bin/python -IS -c 'import os, sys
+print("release_python %d.%d.%d " % sys.version_info[:3] + os.path.realpath(sys.executable))'
 for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
 has restic && case $(restic version 2>&1) in
 "restic 0."?.* | "restic 0.1"[0-3].*) say program old-restic ;;

@@ -29,12 +29,13 @@ from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import format_version
-from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, can_download_python
+from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
 from orchestra.hosts.fleet.bundles.releases import CURRENT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Place
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import AGENT, INSTALL_DIR, MASTER
+from orchestra.locked import has_binary_builds
 from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
@@ -112,7 +113,7 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
         remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
         yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
     facts = host.facts
-    if facts.python_version < OLDEST_PYTHON and not can_download_python(
+    if max(facts.python_version, facts.release_python_version) < OLDEST_PYTHON and not has_binary_builds(
         facts.user_arch, facts.libc, facts.libc_version
     ):
         reason = (

@@ -17,7 +17,7 @@ from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import is_older
 from orchestra.hosts.fleet.remote import LOCAL_HEAD, RemoteHost
-from orchestra.hosts.fleet.rolling_changes import copy_release
+from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.install import joining
 from orchestra.hosts.install.machine import first_line_of_settings, refuse_foreign_data, repair_release
 from orchestra.hosts.install.plan import InstallRequest, desired_host, unfinished_join
@@ -159,10 +159,10 @@ class Installer:
         """Switches the machine to the running Orchestra, and back if it is not healthy then."""
         machine = self._machine
         installed = machine.installed
-        # `fallback` is set if an earlier upgrade was interrupted.
-        if installed.release == await self._launch.bundles.release() and not installed.fallback:
+        release = await copy_upgrade(self._launch.bundles, machine)
+        if not release:
+            machine.show_step(f"runs {installed.release} already")
             return
-        release = await copy_release(self._launch.bundles, machine)
         if MASTER in installed.roles:
             await self._launch.changes.upgrade({machine: release})
         else:

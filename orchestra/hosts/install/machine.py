@@ -100,9 +100,9 @@ def refuse_foreign_data(role: str, data_dir: str) -> None:
 async def repair_release(bundles: BundleBuilder, machine: RemoteHost, *, may_downgrade: bool) -> bool:
     """Makes sure that an installed machine has an `orchestra` that runs. Returns whether it was replaced.
 
-    A release stops working if its files are deleted, or if an upgrade of the distribution removes its version
-    of Python. The running Orchestra then takes its place, but an older one only with `may_downgrade`, since
-    it may not be able to read the stored data. Raises: OrchestraError.
+    A release stops working if its files are deleted, or if it is an old one whose Python the distribution has
+    removed. The running Orchestra then takes its place, but an older one only with `may_downgrade`, since it
+    may not be able to read the stored data. Raises: OrchestraError.
     """
     release = machine.installed.release
     is_broken = bool((await machine.run_orchestra("version", "--client", check=False)).code)

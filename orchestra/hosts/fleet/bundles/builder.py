@@ -5,8 +5,10 @@ HAProxy and wireguard-go are supplied as parts too.
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 from orchestra.base.dashboard_libraries import REMEDY, lacks_libraries
@@ -14,12 +16,15 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.fleet.bundles import pythons, wheels
+from orchestra.hosts.fleet.bundles import wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
-from orchestra.hosts.fleet.bundles.releases import Bundle
+from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, locked_python
+from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.images.workspace import BuildWorkspace, open_workspace
+from orchestra.locked import PYTHON_FILE, has_binary_builds, read_own
+from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, python_packages, python_version
 
 
 class BundleBuilder:
@@ -47,29 +52,72 @@ class BundleBuilder:
         self._source: ReleaseSource | None = None
         self._source_lock = asyncio.Lock()
         self._build_locks: dict[HostPlatform, asyncio.Lock] = {}
-        # The bundles, by their platform and by whether the host has its own Python. Failures are remembered
-        # too, or else each host in turn would wait for the same failure.
-        self._built: dict[tuple[HostPlatform, bool], Bundle | OrchestraError] = {}
+        # The bundles, by their platform and the packages of their Python. Failures are remembered too,
+        # or else each host in turn would wait for the same failure.
+        self._built: dict[tuple[HostPlatform, tuple[CondaPackage, ...]], Bundle | OrchestraError] = {}
+        self._said: set[str] = set()
 
     async def release(self) -> str:
         """Returns the release's name: its version and a hash of its content, the same on all platforms."""
         return (await self._get_source()).release
 
-    async def for_host(self, facts: MachineFacts) -> Bundle:
-        """Returns the bundle for a host with these facts. It is built once for each platform."""
-        has_python = bool(facts.python) and facts.python_version >= pythons.OLDEST_PYTHON
-        platform = _platform_of(facts, has_python)
-        key = platform, has_python
+    async def for_host(self, facts: MachineFacts, *, is_local: bool = False) -> Bundle:
+        """Returns the bundle for a host: with the locked Python if possible, or else with one to copy there.
+
+        `is_local` says that the host is this computer, which can copy the running Python too.
+        """
+        if facts.libc not in ("glibc", "musl") or len(facts.libc_version) < 2:
+            raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
+        host = partial(HostPlatform, facts.user_arch, facts.libc, facts.libc_version[:2])
+        why_not_locked = (
+            f"conda-forge has none for {facts.user_arch} with "
+            f"{facts.libc} {format_version(facts.libc_version)}"
+        )
+        locked_failure = None
+        if has_binary_builds(facts.user_arch, facts.libc, facts.libc_version):
+            # A release from before the lock runs on this one's Python.
+            python_list = (await self._get_source()).text_of(PYTHON_FILE) or read_own(PYTHON_FILE)
+            packages = tuple(python_packages(python_list, facts.user_arch))
+            try:
+                return await self._build_once(host(python_version(packages)), packages)
+            except OrchestraError as error:
+                locked_failure = error
+                why_not_locked = f"Orchestra's own cannot be installed ({error})"
+        failure = None
+        for path, version in _pythons_to_copy(facts, is_local=is_local):
+            try:
+                bundle = await self._build_once(host(version), ())
+            except OrchestraError as error:
+                failure = failure or error
+                continue
+            if locked_failure:
+                self._say_once(
+                    f"note: using a copy of the installed Python instead of Orchestra's own: {locked_failure}"
+                )
+            return replace(bundle, python=path)
+        mirror = f", or name a mirror of conda-forge in {CHANNEL_VARIABLE}" if locked_failure else ""
+        raise failure or OrchestraError(
+            f"the host needs Python {format_version(OLDEST_PYTHON)} or newer, and {why_not_locked}: "
+            f"install one on the host{mirror}"
+        )
+
+    def _say_once(self, text: str) -> None:
+        if text not in self._said:
+            self._said.add(text)
+            self._say(text)
+
+    async def _build_once(self, platform: HostPlatform, packages: tuple[CondaPackage, ...]) -> Bundle:
+        key = platform, packages
         async with self._build_locks.setdefault(platform, asyncio.Lock()):
             if key not in self._built:
                 try:
-                    self._built[key] = await self._build(platform, has_python)
+                    self._built[key] = await self._build(platform, packages)
                 except OrchestraError as error:
                     self._built[key] = error
         built = self._built[key]
         if isinstance(built, OrchestraError):
             raise built
-        return replace(built, python=facts.python) if has_python else built
+        return built
 
     async def program(self, program: DebianProgram, arch: str, *, may_be_old: bool) -> BundlePart:
         """Returns the newest version of one of Debian's programs for an architecture.
@@ -102,12 +150,11 @@ class BundleBuilder:
                         workspace.report(f"warning: the Orchestra to install has no dashboard. {REMEDY}")
             return self._source
 
-    async def _build(self, platform: HostPlatform, has_python: bool) -> Bundle:
+    async def _build(self, platform: HostPlatform, packages: tuple[CondaPackage, ...]) -> Bundle:
         source = await self._get_source()
-        orchestra_version = source.version
         with self._workspace() as workspace:
-            # If the host has its own Python, `for_host` replaces the "" with its path.
-            python = "" if has_python else await pythons.python_for(platform, orchestra_version, workspace)
+            # `for_host` replaces the "" with the path of the Python to copy.
+            python = await locked_python(packages, platform.arch, workspace) if packages else ""
             libraries = await wheels.pack_libraries(source, platform, workspace)
             # Without .pyc files, one archive serves all versions of Python.
             with_bytecode = platform.runs_local_bytecode
@@ -130,14 +177,11 @@ class BundleBuilder:
             raise OrchestraError(f"cannot make a bundle: {where}{error.strerror or error}") from error
 
 
-def _platform_of(facts: MachineFacts, has_python: bool) -> HostPlatform:
-    if facts.libc not in ("glibc", "musl") or len(facts.libc_version) < 2:
-        raise OrchestraError("the host's C library is unknown: Orchestra needs glibc or musl")
-    if not has_python and not pythons.can_download_python(facts.user_arch, facts.libc, facts.libc_version):
-        raise OrchestraError(
-            f"the host needs Python {format_version(pythons.OLDEST_PYTHON)} or newer, "
-            f"and conda-forge has none for {facts.user_arch} with "
-            f"{facts.libc} {format_version(facts.libc_version)}: install one on the host"
-        )
-    python = facts.python_version[:2] if has_python else pythons.DOWNLOADED_PYTHON
-    return HostPlatform(facts.user_arch, facts.libc, facts.libc_version[:2], python)
+def _pythons_to_copy(facts: MachineFacts, *, is_local: bool) -> list[tuple[str, tuple[int, ...]]]:
+    """Returns the path and the (major, minor) version of each suitable Python on a host, the best first."""
+    # The libraries of the running Python need no download. The copy that a release has already comes last,
+    # because the distribution's Python may have got security updates since.
+    is_running_a_copy = sys.base_prefix.startswith(f"{PARTS}/")
+    found = [(sys.executable, tuple(sys.version_info[:2]))] if is_local and not is_running_a_copy else []
+    found += [(facts.python, facts.python_version), (facts.release_python, facts.release_python_version)]
+    return [(path, version[:2]) for path, version in found if path and version >= OLDEST_PYTHON]

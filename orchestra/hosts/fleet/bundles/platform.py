@@ -42,6 +42,12 @@ class HostPlatform:
         """Returns the platform tags of the wheels that run on this platform, the best first."""
         return wheel_platform_tags(self.arch, self.libc, self.libc_version)
 
+    def pip_options(self) -> list[str]:
+        """Returns the options with which pip chooses wheels for this platform."""
+        options = ["--only-binary=:all:", "--implementation=cp"]
+        options.append(f"--python-version={format_version(self.python)}")
+        return options + [f"--platform={each}" for each in self.platform_tags()]
+
     def tags(self) -> frozenset[Tag]:
         """Returns the full compatibility tags (PEP 425) of the wheels that run on this platform."""
         interpreter = f"cp{self.python[0]}{self.python[1]}"

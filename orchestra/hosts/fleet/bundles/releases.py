@@ -3,6 +3,7 @@
 All functions raise OrchestraError. A host has this layout in /opt/orchestra (ROOT):
 
     releases/NAME       a "release": one build of Orchestra's own code, as a virtual environment
+    releases/NAME.HASH  the same build again, with another Python or other libraries
     parts/NAME          a "part" that releases share: "libraries" (third-party packages), a Python, a program
     current, previous   links to the release in use, and to the one before it
     haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
@@ -15,6 +16,7 @@ a process and its children keep importing from the release that they started fro
 Selecting the release with PYTHONPATH instead would risk that containers inherit that variable.
 """
 
+import inspect
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -25,7 +27,8 @@ from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
 from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
 from orchestra.base.system.wireguard import BUNDLE_LINK as WIREGUARD_LINK
 from orchestra.hosts.debian.programs import DebianProgram
-from orchestra.hosts.fleet.bundles.archives import BundlePart
+from orchestra.hosts.fleet.bundles import python_copy
+from orchestra.hosts.fleet.bundles.archives import BundlePart, short_hash
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import INSTALL_DIR
@@ -35,6 +38,9 @@ PARTS: Final = f"{ROOT}/parts"
 CURRENT: Final = f"{ROOT}/current"
 PREVIOUS: Final = f"{ROOT}/previous"
 PROGRAM: Final = f"{CURRENT}/bin/orchestra"
+# The start of the name of a part with the locked Python, and of one with a copy of the host's.
+LOCKED_PYTHON_PREFIX: Final = "python-"
+_COPIED_PYTHON_PREFIX: Final = "copied-python-"
 # The time limit of a script. Tens of megabytes may have to go over a Raspberry Pi's Wi-Fi onto its SD card.
 _SCRIPT_SECONDS: Final = 1200.0
 
@@ -42,7 +48,7 @@ _SCRIPT_SECONDS: Final = 1200.0
 _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
-wireguard={WIREGUARD_LINK} restic={RESTIC_LINK}
+wireguard={WIREGUARD_LINK} restic={RESTIC_LINK} command_for_sudo=/usr/bin/orchestra
 """
     + r"""
 umask 022
@@ -85,11 +91,16 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")' "$1/bin/orchestra" version
 """
 )
 
-# Given the names of a release and of its parts, prints those that the host lacks. If the release is there but
-# does not start, it prints all names, because any of the parts may be damaged.
+# The arguments are a build's name, its name for the case that the host has it with other parts, and the names
+# of its parts. It prints which of the two names applies, and then those that the host lacks. If the release
+# is there but does not start, it prints all names, because any of the parts may be damaged.
 _LIST_MISSING: Final = r"""
-release=$1
-shift
+release=$1 variant=$2
+shift 2
+wanted=$(printf '%s\n' "$@")
+listed=$(cat "$root/releases/$release/parts" 2>/dev/null) || listed=$wanted
+if [ -d "$root/releases/$variant" ] || [ "$listed" != "$wanted" ]; then release=$variant; fi
+echo "$release"
 if [ -d "$root/releases/$release" ]; then
     starts "$root/releases/$release" || echo "$release" "$@"
 else
@@ -105,18 +116,27 @@ enter
 mkdir .new
 tar -xzf - -C .new
 # If the part is a Python, make it trust the host's certificate authorities instead of its own.
-for file in /etc/ssl/ca-bundle.pem /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/certs/ca-certificates.crt; do
-    if [ -e .new/ssl/cert.pem ] && [ -s "$file" ]; then ln -sf "$file" .new/ssl/cert.pem; fi
+for file in /etc/ssl/ca-bundle.pem /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/certs/ca-certificates.crt \
+    /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem; do
+    if [ -e .new/ssl/cacert.pem ] && [ -s "$file" ]; then ln -sf "$file" .new/ssl/cert.pem; fi
 done
 publish .new "parts/$1"
 """
 
-# Unpacks the archive on standard input as a release. The arguments are its name, the path and the version of
-# its Python, and the names of its parts, of which the first is the libraries part. The release's file `parts`
-# lists these names, so that `prune_parts` keeps them.
+# Runs `python_copy.py`, which is on standard input, with the Python $1. It prints the part's name.
+_COPY_PYTHON: Final = r"""
+mkdir -p "$root/parts"
+enter
+name=$("$1" -I -S - "$root/parts" "$2" .new)
+[ ! -d .new ] || publish .new "parts/$name"
+echo "$name"
+"""
+
+# Unpacks the archive on standard input as a release. The arguments are its name, the version of its Python,
+# and the names of its two parts. The release's file `parts` lists these, so that `prune_parts` keeps them.
 _ADD_RELEASE: Final = r"""
-release=$1 python=$2 version=$3 libraries=$4
-shift 3
+release=$1 version=$2 libraries=$3 python=$root/parts/$4/bin/python3
+shift 2
 mkdir -p "$root/releases"
 enter
 packages=.new/lib/python$version/site-packages
@@ -124,14 +144,12 @@ mkdir -p .new/bin "$packages"
 tar -xzf - -C "$packages"
 printf '%s\n' "$@" >.new/parts
 echo "$root/parts/$libraries" >"$packages/libraries.pth"
-# Link to the real executable: not to a shim such as pyenv's, nor to python3, which may change its version.
-python=$("$python" -I -S -c 'import os, sys; print(os.path.realpath(sys.executable))')
 ln -s "$python" .new/bin/python
 printf 'home = %s\ninclude-system-site-packages = false\n' "${python%/*}" >.new/pyvenv.cfg
 printf '%s\n' "#!$root/releases/$release/bin/python -I" 'from orchestra.cli.entry import main' \
     'raise SystemExit(main())' >.new/bin/orchestra
 chmod 755 .new/bin/orchestra
-[ -d "$packages/orchestra/__pycache__" ] || "$python" -I -m compileall -q "$packages" >&2
+[ -d "$packages/orchestra/__pycache__" ] || "$python" -I -m compileall -q -j 0 "$packages" >&2
 starts "$root/.new"
 publish .new "releases/$release"
 """
@@ -148,6 +166,11 @@ if [ "$(readlink "$command")" != "$program" ]; then
     mkdir -p "${command%/*}"
     if [ -e "$command" ] || [ -L "$command" ]; then mv "$command" "$command.before-fleet"; fi
     ln -s "$program" "$command"
+fi
+# sudo does not search /usr/local/bin on RHEL, its relatives and SUSE. /usr/bin may be read-only.
+if grep -rhs '^[^#]*secure_path *=' /etc/sudoers /etc/sudoers.d /usr/etc/sudoers | grep -qv /usr/local/bin &&
+    [ -w /usr/bin ] && [ ! -e "$command_for_sudo" ] && [ ! -L "$command_for_sudo" ]; then
+    ln -s "$program" "$command_for_sudo"
 fi
 former=$(readlink current) || former=
 [ "$former" != "releases/$1" ] || exit 0
@@ -194,6 +217,7 @@ prune_parts ''
 # Removes only what these scripts have installed, because a manual installation may share the folder, or own
 # the `orchestra` command.
 _REMOVE: Final = r"""
+[ "$(readlink "$command_for_sudo")" != "$program" ] || rm "$command_for_sudo"
 if [ "$(readlink "$command")" = "$program" ]; then
     rm "$command"
     former=$command.before-fleet
@@ -217,7 +241,7 @@ class Bundle:
     # Orchestra's own code. Its name is the release's name.
     code: BundlePart
     libraries: BundlePart
-    # The path of the host's own Python, or the part with a downloaded Python.
+    # The part with the locked Python, or the path of the host's Python that is to be copied.
     python: str | BundlePart
 
     @property
@@ -225,27 +249,37 @@ class Bundle:
         return self.code.name
 
 
-async def unpack(shell: RemoteShell, bundle: Bundle) -> None:
-    """Installs a release on a host, and sends only the parts that the host lacks.
+async def unpack(shell: RemoteShell, bundle: Bundle) -> str:
+    """Installs a release on a host, and sends only the parts that the host lacks. Returns its name there.
 
     The release's folder gets its name only after its program has started there. The link `current` does not
     change.
     """
-    shared = [bundle.libraries]
-    python = bundle.python
-    if isinstance(python, BundlePart):
-        shared.append(python)
-        python = f"{PARTS}/{python.name}/bin/python3"
-    names = [each.name for each in shared]
     what = f"install release {bundle.release}"
-    missing = (await _run(shell, what, _LIST_MISSING, bundle.release, *names)).split()
-    for part in shared:
+    to_send = [bundle.libraries]
+    if isinstance(bundle.python, BundlePart):
+        to_send.append(bundle.python)
+        python = bundle.python.name
+    else:
+        program = inspect.getsource(python_copy).encode()
+        arguments = bundle.python, _COPIED_PYTHON_PREFIX
+        python = (await _run(shell, what, _COPY_PYTHON, *arguments, stdin=program)).split()[-1]
+    parts = bundle.libraries.name, python
+    variant = f"{bundle.release}.{short_hash(parts)[:6]}"
+    release, *missing = (await _run(shell, what, _LIST_MISSING, bundle.release, variant, *parts)).split()
+    for part in to_send:
         if part.name in missing:
             await _run(shell, what, _ADD_PART, part.name, stdin=part.archive)
-    if bundle.release in missing:
+    if release in missing:
         python_version = format_version(bundle.platform.python)
-        arguments = bundle.release, python, python_version, *names
-        await _run(shell, what, _ADD_RELEASE, *arguments, stdin=bundle.code.archive)
+        await _run(shell, what, _ADD_RELEASE, release, python_version, *parts, stdin=bundle.code.archive)
+    return release
+
+
+def build_of(release: str) -> str:
+    """Returns the name of a host's release without the suffix that tells its Python and libraries apart."""
+    version, dash, rest = release.rpartition("-")
+    return version + dash + rest.partition(".")[0]
 
 
 async def find_haproxies(shell: RemoteShell) -> tuple[str, list[str]]:

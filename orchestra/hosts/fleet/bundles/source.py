@@ -52,6 +52,10 @@ class ReleaseSource:
         digests = sorted((each.name, hashlib.sha256(each.content).digest()) for each in self.files)
         return f"{self.version}-{short_hash(digests)}"
 
+    def text_of(self, name: str) -> str:
+        """Returns the content of one of the files, or "" if the release has no such file."""
+        return next((each.content.decode() for each in self.files if each.name == name), "")
+
 
 async def read_source(source: str, workspace: BuildWorkspace) -> ReleaseSource:
     """Reads Orchestra's files from a wheel or a checkout, or with `running_source` if `source` is empty.

@@ -1,7 +1,7 @@
 """Builds the archive with the Python libraries that Orchestra needs on a host.
 
-If the copies that are installed on the user's computer all suit the host's platform, those are packed.
-Otherwise pip downloads wheels for that platform.
+If the copies that are installed on the user's computer have the locked versions and suit the host's platform,
+those are packed. Otherwise pip downloads wheels for that platform.
 """
 
 import asyncio
@@ -9,7 +9,7 @@ import os
 import re
 import sys
 import zipfile
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from platform import libc_ver
@@ -32,6 +32,8 @@ from orchestra.hosts.fleet.bundles.archives import (
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workspace import BuildWorkspace
+from orchestra.locked import EXPRESSION_LIBRARIES, LIBRARIES_FILE, has_binary_builds, rows
+from orchestra.objects.findings.finding import abbreviate_names
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type
@@ -41,9 +43,10 @@ _EXCLUDED: Final = re.compile(
     # Orchestra evaluates CEL expressions with this library, but imports nothing from its 48 MB folder `ext`.
     r"|^cel_expr_python/ext/"
 )
-# These libraries are needed only to evaluate CEL expressions. Their wheels need glibc 2.27, which an
-# environment marker cannot express.
-_NEED_RECENT_GLIBC: Final = frozenset({"cel-expr-python", "google-re2"})
+
+
+class _UnreachableIndex(OrchestraError):
+    """pip cannot connect to a package index."""
 
 
 async def pack_libraries(
@@ -53,20 +56,7 @@ async def pack_libraries(
 
     Raises: OrchestraError, OSError.
     """
-    found, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
-    if missing:
-        # The cache key has pip's environment variables, because they select the package index. It also has
-        # Orchestra's version, so that a new Orchestra gets the libraries' latest fixes.
-        pip_variables = sorted((name, value) for name, value in os.environ.items() if name.startswith("PIP_"))
-        key = source.version, source.requirements, platform, pip_variables, extra_indexes(platform)
-        folder = workspace.cache_path("wheels", key)
-        if not folder.exists():
-            workspace.add_to_cache(
-                await _download(source.requirements, platform, workspace), folder, CACHED_ARCHIVES_MAX
-            )
-        found, missing = _resolve(source.requirements, platform, [str(folder)], platform.tags())
-        if missing:
-            raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
+    found = await _find_libraries(source, platform, workspace)
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
@@ -75,6 +65,58 @@ async def pack_libraries(
         await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
         workspace.add_to_cache(scratch_file, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive)
+
+
+async def _find_libraries(
+    source: ReleaseSource, platform: HostPlatform, workspace: BuildWorkspace
+) -> list[Distribution]:
+    """Returns the locked versions if they can be had, and otherwise any that the release allows."""
+    pins = {row[0] for row in rows(source.text_of(LIBRARIES_FILE))}
+    installed, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
+    if not missing and not (pins and _unlocked(installed, pins)):
+        return installed
+    if not pins:
+        return await _downloaded(source, platform, (), workspace)
+    try:
+        return await _downloaded(source, platform, sorted(pins), workspace, is_optional=not missing)
+    except OrchestraError as error:
+        why = "no package index answers" if isinstance(error, _UnreachableIndex) else "pip finds no others"
+    found = await _downloaded(source, platform, (), workspace) if missing else installed
+    if unlocked := _unlocked(found, pins):
+        workspace.report(f"note: using untested versions of {abbreviate_names(unlocked)}, because {why}")
+    return found
+
+
+def _unlocked(libraries: Iterable[Distribution], pins: Collection[str]) -> list[str]:
+    """Returns the names of the libraries that are not among the pins, which have the form NAME==VERSION."""
+    versions = {canonicalize_name(each.name): each.version for each in libraries}
+    return sorted(name for name, version in versions.items() if f"{name}=={version}" not in pins)
+
+
+async def _downloaded(
+    source: ReleaseSource,
+    platform: HostPlatform,
+    pins: Sequence[str],
+    workspace: BuildWorkspace,
+    *,
+    is_optional: bool = False,
+) -> list[Distribution]:
+    """Returns the libraries from the cache, after a download if needed. An optional one gives up soon."""
+    # The cache key has pip's environment variables, because they select the package index. It also has
+    # Orchestra's version, so that a new Orchestra gets the latest fixes of libraries without pins.
+    pip_variables = sorted((name, value) for name, value in os.environ.items() if name.startswith("PIP_"))
+    key = source.version, source.requirements, pins, platform, pip_variables, extra_indexes(platform)
+    folder = workspace.cache_path("wheels", key)
+    if not folder.exists():
+        constraints = workspace.new_path()
+        constraints.write_text("\n".join(pins))
+        options = [f"--constraint={constraints}", *(["--retries=1"] if is_optional else [])]
+        unpacked = await _download(source.requirements, platform, options, workspace)
+        workspace.add_to_cache(unpacked, folder, CACHED_ARCHIVES_MAX)
+    found, missing = _resolve(source.requirements, platform, [str(folder)], platform.tags())
+    if missing:
+        raise OrchestraError(f"{folder} lacks {missing[0]}: remove this folder of the cache")
+    return found
 
 
 def extra_indexes(platform: HostPlatform) -> list[str]:
@@ -101,9 +143,9 @@ def _applicable(
     requirements: Iterable[str], platform: HostPlatform, extra: str = ""
 ) -> Iterator[Requirement]:
     """Yields the requirements whose environment marker holds on the host, with the marker removed."""
-    has_recent_glibc = platform.libc == "glibc" and platform.libc_version >= (2, 27)
+    has_expressions = has_binary_builds(platform.arch, platform.libc, platform.libc_version)
     for each in map(Requirement, requirements):
-        if each.name in _NEED_RECENT_GLIBC and not has_recent_glibc:
+        if each.name in EXPRESSION_LIBRARIES and not has_expressions:
             continue
         if each.marker is None or each.marker.evaluate({**platform.markers(), "extra": extra}):
             each.marker = None
@@ -171,23 +213,20 @@ def _files(found: Iterable[Distribution]) -> Iterator[PackedFile]:
                 yield PackedFile(name, path.read_bytes(), local_copy=path)
 
 
-async def _download(requirements: Sequence[str], platform: HostPlatform, workspace: BuildWorkspace) -> Path:
+async def _download(
+    requirements: Sequence[str], platform: HostPlatform, pip_options: Sequence[str], workspace: BuildWorkspace
+) -> Path:
     """Downloads the wheels for a platform, and returns a folder into which they are unpacked."""
     workspace.report(f"pip downloads the libraries for {platform}")
     wanted = [str(each) for each in _applicable(requirements, platform)]
-    options = [
-        "--only-binary=:all:",
-        "--implementation=cp",
-        f"--python-version={format_version(platform.python)}",
-    ]
-    options += [f"--platform={each}" for each in platform.platform_tags()]
+    options = [*pip_options, *platform.pip_options()]
     options += [f"--extra-index-url={each}" for each in extra_indexes(platform)]
     wheels = workspace.new_path()
     folder = workspace.new_path()
     arguments = (f"--dest={wheels}", *options, *wanted)
     needed_by = f"a bundle for {platform}"
     if failure := await run_pip("download", *arguments, needed_by=needed_by, markers=platform.markers()):
-        raise OrchestraError(_explain_failure(failure, platform))
+        raise _explain_failure(failure, platform)
     await asyncio.to_thread(_extract, wheels, folder)
     _, missing = _resolve(requirements, platform, [str(folder)], platform.tags())
     if missing:
@@ -204,17 +243,17 @@ def _extract(wheels: Path, folder: Path) -> None:
             raise OrchestraError(f"{path.name} is damaged: {error}") from error
 
 
-def _explain_failure(failure: str, platform: HostPlatform) -> str:
-    """Turns the output of a failed `pip download` into a message with a remedy."""
+def _explain_failure(failure: str, platform: HostPlatform) -> OrchestraError:
+    """Turns the output of a failed `pip download` into an error with a remedy."""
     # This case comes first, because pip also reports a missing wheel when it cannot reach an index.
     if causes := re.findall(r"connection broken by (.*)", failure):
-        return (
+        return _UnreachableIndex(
             f"pip cannot reach a package index for the libraries of {platform}: connect this machine, or "
             f"name a folder of wheels in PIP_FIND_LINKS and set PIP_NO_INDEX=1\n{causes[-1]}"
         )
     if missing := re.search(r"No matching distribution found for ([^\s;]+)", failure):
-        return (
+        return OrchestraError(
             f"there is no wheel of {missing[1]} for {platform}: build one on such a machine with "
             f"`pip wheel '{missing[1]}'`, copy it here, and name its folder in PIP_FIND_LINKS"
         )
-    return f"pip cannot download the libraries for {platform}:\n{failure}"
+    return OrchestraError(f"pip cannot download the libraries for {platform}:\n{failure}")

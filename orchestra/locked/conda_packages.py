@@ -1,4 +1,4 @@
-"""Reads the files of a conda package into memory, and adapts them to the folder where they will be installed.
+"""Repacks the conda packages of the locked Python for the folder where it will be installed.
 
 A conda package contains a "placeholder" wherever a file has to name the installation's path, its "prefix".
 Source: conda's documentation, "Package specification".
@@ -7,6 +7,9 @@ The files are never unpacked on the user's computer, whose file system (on Windo
 symbolic links and permission bits, or confuse two names that differ only in case.
 """
 
+from __future__ import annotations
+
+import io
 import json
 import re
 import shlex
@@ -33,6 +36,33 @@ CORRUPTION_ERRORS = (
 )
 # The placeholder of old packages that do not name their own.
 _OLD_PLACEHOLDER = "/opt/anaconda1anaconda2anaconda3"
+# A file of a package is packed if it matches the first of these patterns and not the second.
+_INCLUDED = re.compile(r"bin/python[\d.]*$|(lib|ssl|share/licenses)/")
+_EXCLUDED = re.compile(r"\.a$|^lib/(terminfo|pkgconfig|cmake)|/(idlelib|tkinter|__pycache__)(/|$)|(^|/)\.\./")
+
+
+def pack_python(packages: Path, prefix: str, archive: Path) -> None:
+    """Packs the needed files of all packages in a folder as a .tar.gz, to be unpacked at `prefix`.
+
+    Raises: ValueError if a package is damaged, OSError.
+    """
+    with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
+        for package in sorted(packages.iterdir()):
+            try:
+                for entry, content in files_of(package, prefix, _is_needed):
+                    entry.uid = 0
+                    entry.gid = 0
+                    entry.uname = ""
+                    entry.gname = ""
+                    entry.pax_headers = {}
+                    entry.mode = 0o755 if entry.mode & 0o100 else 0o644
+                    tar.addfile(entry, io.BytesIO(content))
+            except CORRUPTION_ERRORS as error:
+                raise ValueError(f"conda's package {package.name} cannot be used: {error}") from error
+
+
+def _is_needed(name: str) -> bool:
+    return bool(_INCLUDED.match(name)) and not _EXCLUDED.search(name)
 
 
 def files_of(

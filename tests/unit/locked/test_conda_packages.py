@@ -8,7 +8,7 @@ import zipfile
 
 import pytest
 
-from orchestra.hosts.fleet.bundles.conda_packages import CORRUPTION_ERRORS, files_of, zstd
+from orchestra.locked.conda_packages import CORRUPTION_ERRORS, files_of, zstd
 
 PLACEHOLDER = "/a/long/placeholder"
 
