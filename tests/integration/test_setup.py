@@ -98,6 +98,7 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
 
     write_wheel(index, "library", {"library.py": ""})
     write_wheel(index, "tool", {"tool.py": ""})
+    write_wheel(index, "urllib3", {"urllib3.py": ""})
     first = run("up", "-v")
     assert (first.returncode, first.stdout) == (0, "up -v\n"), first.stderr
     assert "  fetching library\n" in first.stderr

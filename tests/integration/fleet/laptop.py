@@ -20,7 +20,7 @@ ROLLED_OUT = "orchestra rollout status deployment/web --timeout=5m"
 PODS = "orchestra get pods --no-headers -o custom-columns=:.metadata.uid,:.status.containerStatuses[0].restartCount"
 # A busy machine must not count as a lost one.
 INVENTORY = "master: {node-eviction-grace: 30s}\nhosts: [%s]\n"
-_NO_MIRROR = {"ORCHESTRA_DEBIAN_MIRROR": "file:///nowhere"}
+_NO_MIRROR = {"ORCHESTRA_DEBIAN_MIRROR": "file:///nowhere", "ORCHESTRA_CONDA_CHANNEL": "file:///nowhere"}
 # Packing a bundle takes seconds, so laptops share Orchestra's cache, which finds an archive by its content.
 # test_releases.py packs its own.
 _SHARED_CACHE = {"XDG_CACHE_HOME": str(TOOLS / "laptops")}

@@ -2,11 +2,12 @@
 
 import asyncio
 import hashlib
+import importlib.metadata
 import io
-import json
 import os
 import shutil
 import socket
+import sys
 import tarfile
 from dataclasses import replace
 
@@ -15,6 +16,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import PARTS
+from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE
 from tests.integration.fleet.wheels import write_wheel
 from tests.unit.hosts.fleet.test_bundles import PI, content
 
@@ -29,8 +31,8 @@ def index(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_ARM_INDEX", (tmp_path / "arm").as_uri())
     monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", (tmp_path / "conda").as_uri())
 
-    def add(name, tag="py3-none-any", requires=(), where="pypi"):
-        wheel = write_wheel(tmp_path / where / name, name, "1.0", {f"{name}.txt": tag}, requires, tag)
+    def add(name, tag="py3-none-any", requires=(), where="pypi", version="1.0"):
+        wheel = write_wheel(tmp_path / where / name, name, version, {f"{name}.txt": tag}, requires, tag)
         with wheel.with_name("index.html").open("a") as page:
             page.write(f'<a href="{wheel.name}">{wheel.name}</a>')
 
@@ -44,8 +46,8 @@ def said():
 
 @pytest.fixture
 def needing(tmp_path, said):
-    def make(*requires):
-        files = {"orchestra/__init__.py": "", "orchestra/../../outside": ""}
+    def make(*requires, locks=None):
+        files = {"orchestra/__init__.py": "", "orchestra/../../outside": "", **(locks or {})}
         wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, requires)
         return BundleBuilder(str(wheel), tmp_path / "cache", said.append)
 
@@ -79,11 +81,14 @@ async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
     assert sum("has no dashboard" in each for each in said) == warnings
 
 
-@pytest.mark.parametrize(("libc", "version"), [("musl", (1, 2, 5)), ("glibc", (2, 26))])
-async def test_a_host_without_wheels_for_cel_gets_the_other_libraries(needing, index, libc, version):
+@pytest.mark.parametrize(
+    ("arch", "libc", "version"),
+    [("aarch64", "musl", (1, 2, 5)), ("aarch64", "glibc", (2, 26)), ("i686", "glibc", (2, 41))],
+)
+async def test_a_host_without_wheels_for_cel_gets_the_other_libraries(needing, index, arch, libc, version):
     index("there")
     bundle = await needing("there", "cel-expr-python", "google-re2").for_host(
-        replace(PI, libc=libc, libc_version=version)
+        replace(PI, user_arch=arch, libc=libc, libc_version=version)
     )
     assert list(content(bundle.libraries)) == ["there.txt"]
 
@@ -106,15 +111,12 @@ async def test_an_index_that_is_away_is_no_missing_wheel(needing, monkeypatch):
             await needing("fast").for_host(PI)
 
 
-def write_channel(folder):
-    record = {"name": "python", "version": "3.13.1", "build": "0_cp313", "build_number": 0}
-    record |= {"depends": ["__glibc >=2.28"], "subdir": "linux-aarch64"}
+def write_channel(folder) -> str:
+    """Returns the `python.txt` that locks the channel's Python."""
     files = {
         "bin/python3": "home: /placeholder",
         "include/Python.h": "",
-        "info/files": "bin/python3\ninclude/Python.h\n",
         "info/has_prefix": "/placeholder text bin/python3\n",
-        "info/index.json": json.dumps(record),
     }
     package = folder / "linux-aarch64/python-3.13.1-0_cp313.tar.bz2"
     package.parent.mkdir(parents=True)
@@ -123,17 +125,55 @@ def write_channel(folder):
             entry = tarfile.TarInfo(name)
             entry.size = len(text)
             tar.addfile(entry, io.BytesIO(text.encode()))
-    record["sha256"] = hashlib.sha256(package.read_bytes()).hexdigest()
-    package.with_name("repodata.json").write_text(json.dumps({"packages": {package.name: record}}))
-    (folder / "noarch").mkdir()
-    (folder / "noarch/repodata.json").write_text('{"packages": {}}')
+    return f"aarch64 {package.relative_to(folder)} {hashlib.sha256(package.read_bytes()).hexdigest()}\n"
 
 
-async def test_a_host_with_an_old_python_gets_one(needing, tmp_path):
-    write_channel(tmp_path / "conda")
-    facts = replace(PI, python_version=(3, 9, 2))
-    bundle = await needing().for_host(facts)
+@pytest.mark.parametrize("python_version", [(3, 9, 2), (3, 12, 1)])
+async def test_a_host_gets_the_locked_python_whichever_it_has(needing, tmp_path, python_version):
+    locks = {PYTHON_FILE: write_channel(tmp_path / "conda")}
+    bundle = await needing(locks=locks).for_host(replace(PI, python_version=python_version))
     assert bundle.platform.python == (3, 13)
     assert content(bundle.python) == {"bin/python3": f"home: {PARTS}/{bundle.python.name}".encode()}
-    with pytest.raises(OrchestraError, match=r"(?s)cannot download Python 3.13 on aarch64.*__glibc"):
-        await needing().for_host(replace(facts, libc_version=(2, 27)))
+
+
+async def test_without_the_locked_python_a_host_copies_its_own(needing, tmp_path, said):
+    locks = {PYTHON_FILE: write_channel(tmp_path / "conda")}
+    (package,) = tmp_path.glob("conda/*/*")
+    package.write_bytes(b"other")
+    bundles = needing(locks=locks)
+    for _ in range(2):
+        assert (await bundles.for_host(PI)).python == PI.python
+    (note,) = (each for each in said if each.startswith("note:"))
+    assert "wrong checksum" in note
+    assert (await bundles.for_host(PI, is_local=True)).python == sys.executable
+    with pytest.raises(OrchestraError, match=r"needs Python 3.11 .*wrong checksum.*ORCHESTRA_CONDA_CHANNEL"):
+        await bundles.for_host(replace(PI, python_version=(3, 9, 2)))
+
+
+async def test_a_host_keeps_its_copy_if_no_libraries_suit_the_distributions_new_python(needing, index):
+    index("fast", "cp311-cp311-manylinux_2_28_riscv64")
+    facts = replace(PI, user_arch="riscv64", release_python="/copy", release_python_version=(3, 11, 2))
+    assert (await needing("fast").for_host(facts)).python == "/copy"
+
+
+@pytest.mark.parametrize(
+    ("library", "pin", "expected", "is_noted"),
+    [
+        ("there", "1.0", "1.0", False),
+        # The index lacks the locked version.
+        ("there", "1.5", "2.0", True),
+        # This library is installed here, in another version.
+        ("h11", "1.0", "1.0", False),
+        ("h11", "1.5", importlib.metadata.version("h11"), True),
+    ],
+)
+async def test_libraries_have_the_locked_versions_or_a_note_says_so(
+    needing, index, said, library, pin, expected, is_noted
+):
+    index(library)
+    index(library, version="2.0")
+    bundles = needing(library, locks={LIBRARIES_FILE: f"# Locked.\n{library}=={pin}\n"})
+    bundle = await bundles.for_host(replace(PI, user_arch="riscv64"))
+    with tarfile.open(bundle.libraries.archive) as tar:
+        assert f"{library}-{expected}.dist-info/METADATA" in tar.getnames()
+    assert any(f"untested versions of {library}" in each for each in said) == is_noted

@@ -25,7 +25,9 @@ pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
 
 # Packing a bundle takes seconds, so the machines find one in the cache that the fleets' tests share.
 CACHE = TOOLS / "laptops"
-VARIABLES = f"XDG_CACHE_HOME={CACHE} ORCHESTRA_DEBIAN_MIRROR=file:///nowhere"
+VARIABLES = (
+    f"XDG_CACHE_HOME={CACHE} ORCHESTRA_DEBIAN_MIRROR=file:///nowhere ORCHESTRA_CONDA_CHANNEL=file:///nowhere"
+)
 ORCHESTRA = f"{VARIABLES} {Path(sys.executable).with_name('orchestra')}"
 VOLUMES = "/var/lib/orchestra-agent/volumes"
 OTHER_KUBECONFIG = """apiVersion: v1

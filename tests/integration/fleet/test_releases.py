@@ -1,7 +1,9 @@
 """Releases on a machine, over ssh."""
 
+import ssl
 import sys
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -51,7 +53,8 @@ async def shell(machines):
 
 
 @pytest.fixture
-async def bundle_of(shell, cache, tmp_path):
+async def bundle_of(shell, cache, tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
     # The Python of the tests, whose libraries need no download.
     facts = replace(
         await gather_facts(shell, shell.host), python=sys.executable, python_version=sys.version_info[:3]
@@ -92,7 +95,8 @@ async def test_releases_come_and_go(machines, shell, run, bundle_of, tmp_path):
     assert run("echo >/run/go; cat /run/said; flock /run/lingers true") == "1.0 False"
     await releases.prune(shell)
     assert run("ls /opt/orchestra/releases").split() == [each.release for each in later]
-    assert run(f"ls {releases.PARTS}") == first.libraries.name
+    python, libraries = run(f"ls {releases.PARTS}").split()
+    assert (python.startswith("copied-python-"), libraries) == (True, first.libraries.name)
     assert run("orchestra version --client") == "Client Version: v3.0"
 
     for _ in range(2):
@@ -128,3 +132,28 @@ async def test_failures_lose_nothing(shell, run, bundle_of, tmp_path):
 
     await releases.remove_all(shell)
     assert run("cat /opt/orchestra/* /usr/local/bin/orchestra").split() == ["mine", "mine"]
+
+
+async def test_a_release_outlives_the_hosts_python_and_follows_its_updates(shell, run, bundle_of):
+    bundle = await bundle_of("1.0")
+    run("echo 'Defaults secure_path = /sbin:/bin:/usr/sbin:/usr/bin' >/etc/sudoers.d/rhel")
+    assert await releases.unpack(shell, bundle) == bundle.release
+    await releases.switch(shell, bundle.release)
+    assert await releases.unpack(shell, bundle) == bundle.release
+
+    # A security update changes a file. The running release must not change under its processes.
+    run(f"echo '# fixed' >>{ssl.__file__}")
+    updated = await releases.unpack(shell, bundle)
+    assert (updated != bundle.release, releases.build_of(updated)) == (True, bundle.release)
+    assert await releases.unpack(shell, bundle) == updated
+    last_line = "bin/python -c 'import ssl; print(open(ssl.__file__).readlines()[-1])'"
+    assert run(f"{releases.CURRENT}/{last_line}") != "# fixed"
+    await releases.switch(shell, updated)
+    assert run(f"{releases.CURRENT}/{last_line}") == "# fixed"
+
+    # These files go only from the machine's overlay.
+    run(f"rm -r {Path(sys.executable).resolve()} {Path(ssl.__file__).parent} /usr/lib/*/libffi.so*")
+    assert run("sudo orchestra version --client") == "Client Version: v1.0"
+    run(f"{releases.CURRENT}/bin/python -c 'import ctypes'")
+    await releases.remove_all(shell)
+    run("test ! -L /usr/bin/orchestra")

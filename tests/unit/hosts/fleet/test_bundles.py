@@ -1,4 +1,4 @@
-"""Bundles for other platforms, by real pip and rattler from indexes in folders."""
+"""Bundles for other platforms, by real pip from indexes in folders."""
 
 import os
 import sys
@@ -84,7 +84,7 @@ async def test_a_release_is_named_by_its_content(tmp_path):
 
 @pytest.mark.parametrize("newer", [0, 1])
 async def test_installed_libraries_need_no_index_and_bytecode_needs_the_same_python(needing, newer):
-    facts = replace(PI, python_version=(3, sys.version_info.minor + newer))
+    facts = replace(PI, user_arch="armv7l", python_version=(3, sys.version_info.minor + newer))
     bundle = await needing("h11", "absent; extra == 'dev'").for_host(facts)
     assert "h11/__init__.py" in content(bundle.libraries)
     bytecode = [] if newer else [f"orchestra/__pycache__/__init__.{sys.implementation.cache_tag}.pyc"]
