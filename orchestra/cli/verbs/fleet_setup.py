@@ -44,6 +44,8 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
         raise UsageError("--timeout must be more than 0, such as 5m")
     if options.filename:
         given = load_inventory(Path(options.filename))
+        for warning in given.warnings:
+            session.warn(f"warning: {warning}")
         # An Ansible inventory may have hosts without a role, which are skipped.
         for groups, names in given.left_out.items():
             session.warn(

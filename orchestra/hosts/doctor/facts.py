@@ -84,6 +84,13 @@ class MachineFacts:
     controllers: frozenset[str] = frozenset()
     # The kernel modules that pod networking needs, and that cannot be loaded.
     missing_modules: tuple[str, ...] = ()
+    # The running kernel's release, and for each installed kernel those of its modules that a node may use.
+    kernel: str = ""
+    kernel_modules: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    # The installed Debian packages of kernels and of their extra modules, each with its field Depends.
+    kernel_packages: Mapping[str, str] = field(default_factory=dict)
+    # Whether the machine has systemd, OpenRC or a cron that can start a service at boot.
+    starts_services: bool = False
     has_kernel_wireguard: bool = False
     # Whether /dev/net/tun exists, which wireguard-go needs.
     has_tun: bool = False
@@ -194,6 +201,10 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         programs=frozenset(lines["program"]),
         controllers=frozenset(joined("controllers").replace(",", " ").split()),
         missing_modules=tuple(lines["no_module"]),
+        kernel=joined("kernel"),
+        kernel_modules={name: frozenset(rest) for name, *rest in map(str.split, lines["kernel_modules"])},
+        kernel_packages=dict(line.partition(" ")[::2] for line in lines["kernel_package"]),
+        starts_services=bool(lines["starts_services"]),
         has_kernel_wireguard="kernel" in lines["wireguard"],
         has_tun="tun" in lines["wireguard"],
         is_in_mesh=bool(lines["mesh"]),

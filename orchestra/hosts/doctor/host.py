@@ -10,6 +10,7 @@ from typing import Final
 from orchestra.hosts.doctor.clocks import own_clock_findings
 from orchestra.hosts.doctor.facts import DiskFacts, MachineFacts
 from orchestra.hosts.doctor.firewalls import accept_pods_commands
+from orchestra.hosts.doctor.kernel_modules import extra_modules_finding, next_kernel_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding, worst_first
@@ -200,11 +201,16 @@ def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
         # zero.
         only_queues = all(name.endswith("_queue") for name in facts.missing_modules)
         feature = "scaling to zero" if only_queues else "the pod network"
-        yield Finding(
+        yield extra_modules_finding(
+            facts,
             f"the kernel lacks modules that {feature} uses: {', '.join(facts.missing_modules)}",
-            "install the kernel's extra modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi)",
-            is_fatal=False,
+            kernel=facts.kernel,
+            otherwise="install the kernel's extra modules, or boot a kernel that has them",
         )
+    modules = ["veth", "bridge", "nf_tables", "vxlan"]
+    if facts.is_in_mesh:
+        modules.append("wireguard")
+    yield from next_kernel_findings(facts, modules, "the pod network")
 
 
 def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:

@@ -10,6 +10,11 @@ from typing import Final
 
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.kernel_modules import (
+    extra_modules_finding,
+    kernel_update_findings,
+    next_kernel_findings,
+)
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT
 from orchestra.objects.findings.finding import Finding
@@ -73,14 +78,13 @@ def _program_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 def _module_findings(facts: MachineFacts) -> Iterator[Finding]:
     missing = sorted(facts.missing_for_mirrors & _MODULES)
-    if not missing:
-        return
-    problem = f"the kernel has no module {' or '.join(missing)}, {_CONSEQUENCE}"
-    if "ubuntu" in facts.distributions:
-        yield _installation_finding(problem, "apt-get", '"linux-modules-extra-$(uname -r)"')
-    else:
+    if missing:
+        problem = f"the kernel has no module {' or '.join(missing)}, {_CONSEQUENCE}"
         remedy = "boot a kernel that has it, such as the standard one of Debian or Raspberry Pi OS"
-        yield Finding(problem, remedy, is_fatal=False)
+        yield extra_modules_finding(facts, problem, kernel=facts.kernel, otherwise=remedy)
+    else:
+        yield from next_kernel_findings(facts, _MODULES, "mirrored volumes")
+        yield from kernel_update_findings(facts, "mirrored volumes")
 
 
 def _firewall_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ Some keys are not obvious:
 - `address` lists the candidates for the machine's main IP address, the best first.
 - `own` lists all its addresses of global scope, so that it can be recognized by any of them.
 - `mesh` is an agent's data directory that has the keys for the WireGuard mesh between sites.
+- `kernel_modules` is an installed kernel, followed by those of its modules that a node may use.
 - `mirror_lacks` names a program or kernel module that mirrored volumes need, and that is missing.
 
 The script's first argument is the value of SSH_CONNECTION, which sudo does not pass on. The other arguments
@@ -93,6 +94,22 @@ if has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
 fi
 { [ -d /sys/module/wireguard ] || modprobe -n wireguard >/dev/null; } && say wireguard kernel
 [ -c /dev/net/tun ] && say wireguard tun
+say kernel "$(uname -r)"
+used='drbd|loop|veth|bridge|nf_tables|vxlan|wireguard'
+# A removed kernel may leave its lists behind, but not its modules.
+for folder in /lib/modules/*; do
+    [ -d "$folder/kernel" ] && [ -s "$folder/modules.dep" ] || continue
+    names=$(cut -d: -f1 "$folder/modules.dep" "$folder/modules.builtin" | grep -oE "/($used)\.ko")
+    say kernel_modules "${folder##*/} $(echo "$names" | sed 's#^/##; s#\.ko$##' | tr '\n' ' ')"
+done
+dpkg-query -W -f '${db:Status-Status} ${Package} ${Depends}\n' 'linux-image-*' 'linux-modules-extra-*' |
+    sed -n 's/^installed /kernel_package /p'
+
+# What can start a service at boot. BusyBox's cron does not read /etc/cron.d.
+[ -d /run/systemd/system ] || [ -e /run/openrc/softlevel ] && say starts_services yes
+for name in cron crond; do
+    has "$name" && readlink -f "$(command -v "$name")" | grep -qv '/busybox$' && say starts_services yes
+done
 
 # What mirrored volumes need. BusyBox's versions of the programs lack options.
 for name in drbdsetup drbdmeta mkfs.ext4 resize2fs losetup mount umount nft; do

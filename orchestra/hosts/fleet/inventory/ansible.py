@@ -10,6 +10,7 @@ import shlex
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from difflib import get_close_matches
 from pathlib import Path
 
 from orchestra.hosts.fleet.inventory.hosts import (
@@ -29,6 +30,7 @@ from orchestra.hosts.fleet.inventory.values import (
     text_of,
     with_setting,
 )
+from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.syntax.tree import TreeNode
 
 _ROLE_OF_GROUP = {
@@ -77,6 +79,8 @@ class AnsibleInventory:
         self._path = path
         self._hosts: dict[str, _HostOrGroup] = {}
         self._groups: dict[str, _HostOrGroup] = defaultdict(_HostOrGroup, all=_HostOrGroup())
+        # By the ignored name, so that a variable of many hosts is reported once.
+        self._warnings: dict[str, str] = {}
 
     def read_yaml(self, root: TreeNode) -> Inventory:
         """Reads an inventory in the YAML format, given its parsed document."""
@@ -96,7 +100,7 @@ class AnsibleInventory:
                 elif part == "children":
                     self._read_group(key, value, name)
                 else:
-                    self._groups[name].variables |= _supported(self._path, {key: value})
+                    self._groups[name].variables |= self._supported(self._path, {key: value})
 
     def read_ini(self, text: str) -> Inventory:
         group = "ungrouped"
@@ -122,7 +126,7 @@ class AnsibleInventory:
     def _read_line(self, line: str, number: int, group: str, part: str) -> None:
         """Reads one line of an INI section. `part` is the section's type: "hosts", "children" or "vars"."""
         if part == "vars":
-            self._groups[group].variables |= _supported(self._path, dict([_assignment(line, number)]))
+            self._groups[group].variables |= self._supported(self._path, dict([_assignment(line, number)]))
             return
         name, *rest = split_words(line, number, comments=True)
         if part == "hosts":
@@ -135,6 +139,9 @@ class AnsibleInventory:
     def _add_group(self, name: str, parent: str, line: int) -> None:
         group = self._groups[name]
         group.line = group.line or line
+        if name not in _ROLE_OF_GROUP and name.lower() in _ROLE_OF_GROUP:
+            warning = f'{self._path}:{line}: the group "{name}" gives no role, did you mean "{name.lower()}"?'
+            self._warnings.setdefault(name, warning)
         if name != "all":
             group.parents.add(parent)
 
@@ -145,7 +152,7 @@ class AnsibleInventory:
             member.parents.add(group)
             in_pattern = {"ansible_user": host.user, "ansible_port": host.port}
             implied = {key: TreeNode(line, value) for key, value in in_pattern.items() if value}
-            member.variables |= _supported(self._path, {**implied, **variables})
+            member.variables |= self._supported(self._path, {**implied, **variables})
         if len(self._hosts) > HOSTS_MAX:
             raise InventoryError(line, f"a fleet has at most {HOSTS_MAX} hosts")
 
@@ -175,7 +182,9 @@ class AnsibleInventory:
             else:
                 left_out[", ".join(sorted(member.parents))].append(host.target)
         # An Ansible inventory does not give the fleet a name.
-        return Inventory(name="", hosts=tuple(hosts.values()), left_out=left_out)
+        return Inventory(
+            name="", hosts=tuple(hosts.values()), left_out=left_out, warnings=[*self._warnings.values()]
+        )
 
     def _depths(self) -> dict[str, int]:
         """Returns how deeply each group is nested. A child group's variables override its parents'."""
@@ -211,8 +220,20 @@ class AnsibleInventory:
                 text = read_text(path)
                 if not text.startswith("$ANSIBLE_VAULT"):
                     entries = mapping_entries(read_tree(text), what="a file of variables")
-                    variables |= _supported(path, entries)
+                    variables |= self._supported(path, entries)
         return variables
+
+    def _supported(self, path: Path, variables: Mapping[str, TreeNode]) -> _Variables:
+        """Returns the supported variables that have a value, each with `path`, the file that sets it."""
+        supported: _Variables = {}
+        for name, node in variables.items():
+            key = name.replace("ansible_ssh_", "ansible_")
+            if key in _KEYS:
+                if node.value is not None:
+                    supported[key] = (path, node)
+            elif name not in self._warnings and (hint := _hint_for_ignored(name)):
+                self._warnings[name] = f'{path}:{node.line}: the variable "{name}" is ignored{hint}'
+        return supported
 
 
 def _assignment(text: str, line: int) -> tuple[str, TreeNode]:
@@ -225,10 +246,21 @@ def _assignment(text: str, line: int) -> tuple[str, TreeNode]:
     return key, TreeNode(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
 
 
-def _supported(path: Path, variables: Mapping[str, TreeNode]) -> _Variables:
-    """Returns the supported variables that have a value, each paired with `path`, the file that sets it."""
-    renamed = {name.replace("ansible_ssh_", "ansible_"): node for name, node in variables.items()}
-    return {name: (path, node) for name, node in renamed.items() if name in _KEYS and node.value is not None}
+def _hint_for_ignored(name: str) -> str:
+    """Returns the end of a warning about a variable that is not read, or "" if it is for another program."""
+    spelled = name.lower().replace("-", "_")
+    key = spelled.replace("ansible_ssh_", "ansible_")
+    if key in _KEYS:
+        return f', did you mean "{spelled}"?'
+    prefix, _, rest = key.partition("_")
+    if prefix == "orchestra":
+        own = [each.removeprefix("orchestra_") for each in _KEYS if each.startswith("orchestra_")]
+        if similar := nearest(rest, own):
+            return f', did you mean "orchestra_{similar}"?'
+        return f": after orchestra_, choose from {', '.join(own)}"
+    # Ansible has many variables of its own, so only one or two wrong letters count as a misspelling.
+    close = get_close_matches(key[:64], _KEYS, n=1, cutoff=0.9)
+    return f', did you mean "{close[0]}"?' if close else ""
 
 
 def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost:

@@ -61,6 +61,8 @@ class Inventory:
     # The hosts of an Ansible inventory that were skipped because they are neither master nor agent. The user
     # is warned about them. A key is the joined names of a host's Ansible groups: {"db, web": ["host1"]}.
     left_out: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
+    # A warning for each Ansible variable or group that is ignored, but looks like one that Orchestra reads.
+    warnings: Sequence[str] = field(default=(), compare=False)
 
 
 class InventoryError(OrchestraError):

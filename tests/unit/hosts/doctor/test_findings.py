@@ -65,7 +65,13 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
     ("lines", "purpose", "words"),
     [
         ("elf" + " 00" * 18 + " 28 00", NODE, "programs are armv7l"),
-        ("no_module vxlan", NODE, "linux-modules-extra"),
+        ("no_module vxlan", NODE, "extra modules"),
+        (
+            "no_module vxlan\ndistribution ubuntu\nkernel_package linux-image-raspi",
+            NODE,
+            "linux-modules-extra-raspi",
+        ),
+        ("kernel 6.1-v8\nkernel_modules 6.1-v8 vxlan\nkernel_modules 6.12-v8", NODE, "before you reboot"),
         ("no_module nft_queue", NODE, "scaling to zero uses: nft_queue"),
         ("no_module vxlan", MachinePurpose(flags={AGENT: {"network": "host"}}), ""),
         ("port tcp 00:1B9E", BOTH, "TCP port 7070"),

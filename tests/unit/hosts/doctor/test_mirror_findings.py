@@ -23,8 +23,8 @@ DROPPING = "nft table inet mine {\nnft chain in {\nnft type filter hook input pr
         ),
         ("mirror_lacks drbdsetup", "install drbd-utils", False),
         (
-            "distribution ubuntu\ndistribution debian\nmirror_lacks drbd",
-            "linux-modules-extra-$(uname -r)",
+            "distribution ubuntu\ndistribution debian\nmirror_lacks drbd\nkernel 6.8.0-9-generic",
+            "linux-modules-extra-6.8.0-9-generic",
             True,
         ),
         ("distribution debian\nmirror_lacks drbd", "boot a kernel that has it", False),
@@ -42,6 +42,40 @@ def test_each_lack_has_its_remedy(lines: str, remedy: str, is_fixable: bool) -> 
 @pytest.mark.parametrize("lines", ["", f"{DROPPING}\nnft tcp dport 7100-7355 accept", "iptables :INPUT DROP"])
 def test_a_node_that_is_ready_has_no_finding(lines: str) -> None:
     assert not list(mirror_findings(read(lines), NODE))
+
+
+UBUNTU = "distribution ubuntu\nkernel 6.8.0-9-generic\nkernel_modules 6.8.0-9-generic drbd loop\n"
+EXTRA = "linux-modules-extra-6.8.0-9-generic"
+
+
+@pytest.mark.parametrize(
+    ("image", "extra"),
+    [
+        ("virtual", "linux-image-extra-virtual"),
+        ("virtual-hwe-24.04", "linux-image-extra-virtual-hwe-24.04"),
+        ("aws-lts-24.04", "linux-modules-extra-aws-lts-24.04"),
+        ("azure", "linux-modules-extra-azure"),
+    ],
+)
+@pytest.mark.parametrize("state", ["mirror_lacks drbd", f"kernel_package {EXTRA}"])
+def test_on_ubuntu_later_kernels_get_the_module_too(image: str, extra: str, state: str) -> None:
+    lines = f"{UBUNTU}kernel_package linux-image-{image} linux-image-6.8.0-9-generic\n"
+    (finding,) = mirror_findings(read(lines + state), NODE)
+    assert f" {extra} && " in finding.fix
+    assert not list(mirror_findings(read(f"{lines}kernel_package {EXTRA}\nkernel_package {extra}"), NODE))
+
+
+def test_a_kernel_package_that_brings_the_extra_modules_needs_no_other() -> None:
+    lines = f"{UBUNTU}kernel_package {EXTRA}\nkernel_package linux-image-gcp linux-firmware, {EXTRA}"
+    assert not list(mirror_findings(read(lines), NODE))
+
+
+def test_a_module_that_the_next_boot_loses_is_named_before() -> None:
+    others = f"{UBUNTU}kernel_modules 6.8.0-8-generic loop\nkernel_modules 6.9.0-1-lowlatency loop\n"
+    assert not list(mirror_findings(read(others), NODE))
+    (finding,) = mirror_findings(read(f"{others}kernel_modules 6.8.0-10-generic loop"), NODE)
+    assert "6.8.0-10-generic, lacks drbd" in finding.problem
+    assert finding.fix.endswith(" linux-modules-extra-6.8.0-10-generic")
 
 
 def test_a_single_master_gets_a_hint() -> None:

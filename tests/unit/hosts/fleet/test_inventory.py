@@ -194,3 +194,25 @@ def test_hosts_without_a_role_are_named_with_their_groups(tmp_path):
     (tmp_path / "hosts").write_text("printer\n[master]\none\n[nodes]\ntwo\nthree\n")
     found = load_inventory(tmp_path / "hosts")
     assert found.left_out == {"ungrouped": ["printer"], "nodes": ["two", "three"]}
+
+
+@pytest.mark.parametrize(
+    ("line", "warning"),
+    [
+        ("a Ansible_User=pi", '"Ansible_User" is ignored, did you mean "ansible_user"?'),
+        ("a ANSIBLE_SSH_HOST=b", 'did you mean "ansible_ssh_host"?'),
+        ("a ansible_usr=pi", 'did you mean "ansible_user"?'),
+        ("a orchestra_role=agent", 'did you mean "orchestra_roles"?'),
+        ("a orchestra_public-address=b", 'did you mean "orchestra_public_address"?'),
+        ("a orchesta_site=b", 'did you mean "orchestra_site"?'),
+        ("a orchestra_colour=red", "choose from name, address"),
+        ("[Masters]", 'the group "Masters" gives no role, did you mean "masters"?'),
+    ],
+)
+def test_a_name_that_is_nearly_right_is_reported_once(tmp_path: Path, line: str, warning: str) -> None:
+    path = tmp_path / "hosts.ini"
+    others = "ansible_become=true ansible_ssh_pass=x ansible_python_interpreter=/bin/p ansible_password=x"
+    path.write_text(f"z {others}\n{line}\n{line}\n")
+    (found,) = load_inventory(path).warnings
+    assert found.startswith(f"{path}:2: ")
+    assert warning in found
