@@ -874,6 +874,11 @@ sections:
       see: concepts/scheduling.md#start-order
 - title: Labels and annotations of images
   names:
+    orchestra.dev/keep-seconds:
+      where: label of an image
+      by: "`orchestra service check`"
+      means: A node removes the image when no pod has used it for this many seconds.
+      see: how-to/fleet.md#the-final-test
     orchestra.dev/base:
       where: label of an image
       by: "`orchestra push`"

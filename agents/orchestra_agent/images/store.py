@@ -15,6 +15,7 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
+from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -128,7 +129,8 @@ class NodeImages:
                 self._set_name(record, name, number)
         last = max((record.names[name] for name, record in self._by_name.items()), default=0)
         self._sequence_numbers = itertools.count(last + 1)
-        if self._layout.unsynced() or list_entries(self._layout.trash):
+        has_temporary = any(_expiry_ns(record) is not None for record in self._records.values())
+        if has_temporary or self._layout.unsynced() or list_entries(self._layout.trash):
             self._needs_flush.set()
 
     async def close(self) -> None:
@@ -184,6 +186,8 @@ class NodeImages:
         """Releases the holder's image, and records this as the image's last use."""
         if record := self._by_holder.pop(holder, None):
             self._touch(record)
+            if _expiry_ns(record) is not None:
+                self._needs_flush.set()
 
     async def flatten(self, image: UnpackedImage) -> str:
         """Returns a directory in which the image's layers are merged. The puller builds it on first use."""
@@ -488,7 +492,22 @@ class NodeImages:
         while await self._needs_flush.wait():
             await asyncio.sleep(_SYNC_DELAY_S)
             self._needs_flush.clear()
+            await self._remove_expired()
             await self._flush()
+
+    async def _remove_expired(self) -> None:
+        """Removes the unused images whose label KEEP_SECONDS has run out, and wakes up for the others."""
+        for record in list(self._records.values()):
+            expiry_ns = _expiry_ns(record)
+            if expiry_ns is None or self._is_needed(record):
+                continue
+            if (seconds := (expiry_ns - time.time_ns()) / 1e9) > 0:
+                asyncio.get_running_loop().call_later(seconds, self._needs_flush.set)
+                continue
+            try:
+                await self.remove(record.image.id)
+            except (ImageFailure, OSError) as error:
+                log.info("cannot remove an expired image", image=record.image.id, error=error)
 
     async def _flush(self) -> None:
         await self._save()
@@ -498,6 +517,12 @@ class NodeImages:
                 await in_thread(self._layout.sync)
         except OSError as error:
             log.warning("cannot sync new images: after a reboot they are pulled again", error=error)
+
+
+def _expiry_ns(record: LocalImageRecord) -> int | None:
+    """Returns when an image is removed unless it is used again, or None if it is kept."""
+    seconds = record.image.config.labels.get(labels.KEEP_SECONDS, "")
+    return record.used_ns + int(seconds) * 10**9 if seconds.isdecimal() and len(seconds) < 9 else None
 
 
 def _parse(reference: str) -> Reference:

@@ -35,7 +35,8 @@ from orchestra.hosts.install.installing import Installer
 from orchestra.hosts.install.leaving import leave_other_masters, plan_departure
 from orchestra.hosts.install.machine import open_machine, refuse_foreign_data, repair_release
 from orchestra.hosts.install.plan import InstallRequest, parse_changes
-from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
+from orchestra.hosts.services.environment import KEPT_VARIABLES, read_environment, with_changes
+from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, ENVIRONMENT_FILE, MASTER
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes import VOLUMES_FOLDER
 from orchestra.security.auth.tokens import JOIN_VARIABLE, parse_join_string
@@ -60,6 +61,20 @@ def _use_home_of_root() -> None:
     """Keeps root's download cache out of the home folder of a user who has run `sudo -E`."""
     root_account = invoking_accounts(os.environ)[0]
     os.environ["HOME"] = root_account.variables["HOME"]
+
+
+def _use_stored_variables() -> None:
+    """Gives this run the proxies, mirrors and folders of programs that an earlier one has had."""
+    stored = read_environment(Path(ENVIRONMENT_FILE))
+    for name, value in with_changes(stored, os.environ).items():
+        if name in KEPT_VARIABLES:
+            os.environ[name] = value
+    if "PATH" in stored:
+        os.environ["PATH"] = ":".join([*os.get_exec_path(), stored["PATH"]])
+
+
+def _at_boot(machine: RemoteHost) -> str:
+    return ", and starts at each boot" if machine.facts.starts_services else ""
 
 
 def _request(session: Session) -> InstallRequest:
@@ -103,6 +118,7 @@ async def install(session: Session) -> int:
     _check_invocation(session, "install")
     accounts = invoking_accounts(os.environ)
     _use_home_of_root()
+    _use_stored_variables()
     progress = FleetProgress(session.out)
     async with open_machine(progress, session.options.timeout) as fleet:
         (machine,) = fleet.remotes
@@ -121,7 +137,7 @@ async def install(session: Session) -> int:
             await _set_up_users(session, machine, accounts)
         else:
             session.print_line(
-                f"\n{machine.name} is a node of the cluster, and starts at each boot.\n"
+                f"\n{machine.name} is a node of the cluster{_at_boot(machine)}.\n"
                 "To see it, run on a master: orchestra get nodes"
             )
         if advice := release_advice(machine.installed.release, await bundles.release()):
@@ -148,9 +164,7 @@ async def _set_up_users(session: Session, machine: RemoteHost, accounts: Sequenc
             ttl_seconds=_JOIN_STRING_HOURS * 3600, description=f"orchestra install on {machine.name}"
         )
     is_node = AGENT in machine.installed.roles
-    session.print_line(
-        f"\n{machine.name} is a master{' and a node' if is_node else ''}, and starts at each boot."
-    )
+    session.print_line(f"\n{machine.name} is a master{' and a node' if is_node else ''}{_at_boot(machine)}.")
     if is_node and not machine.host.agent.get("proxy-ports"):
         session.print_line(f"Ingresses that you create answer on ports 80 and 443 of {machine.address}.")
     session.print_line("\n".join(lines))

@@ -110,7 +110,8 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         saved.save(
             [each.host for each in fleet.remotes if not each.failure or target_and_port(each.host) in known]
         )
-        await launch.install()
+        if await launch.install():
+            await launch.check_hosts()
         admin_name = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
     context = load_config().contexts[saved.name]

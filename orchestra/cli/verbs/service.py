@@ -2,7 +2,8 @@
 
 A "service" here is a unit of the init system, and not a Kubernetes Service. The package `hosts/services`
 installs it under systemd. On a machine without systemd, Orchestra's own supervisor process runs the master or
-agent, and cron or OpenRC starts that supervisor at boot. These commands are synchronous, and need no cluster.
+agent, and cron or OpenRC starts that supervisor at boot. These commands are synchronous. Only `check` needs
+a cluster.
 """
 
 import os
@@ -16,7 +17,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.session import Session
 from orchestra.hosts.services.definitions import check_program_path
-from orchestra.hosts.services.layout import ROLES, ServiceLayout
+from orchestra.hosts.services.layout import AGENT, ROLES, ServiceLayout
 from orchestra.hosts.services.service import ServiceStatus, SystemService
 
 # The exit code of `status` for a service that does not run, as with systemctl and init scripts.
@@ -145,6 +146,15 @@ def _supervise(session: Session) -> int:
     os.execv(command[0], command)
 
 
+def _check(session: Session) -> int:
+    from orchestra.cli.install.checking import check_agent
+
+    service = _installed_service(session)
+    if service.layout.role != AGENT:
+        raise UsageError("only an agent runs pods: for the masters, run `orchestra doctor`")
+    return check_agent(session, service.layout)
+
+
 def _subcommand(name: str, summary: str, handler: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
     return Command(
@@ -184,6 +194,15 @@ COMMANDS = (
                 "Print whether the service is running. The exit code is 0 if it is, and otherwise 3.",
                 _status,
                 Flag("pid", "Print only its process ID.", type="bool"),
+            ),
+            _subcommand(
+                "check",
+                "Run a test pod on this node, with an image that is made on the spot, a volume, DNS and a "
+                "Service. Print what the node cannot do. The exit code is 1 if it runs no pod at all.",
+                _check,
+                Flag("timeout", "How long to wait for the pod.", type="duration", default=90.0),
+                Flag("keep-image", "How long the node keeps the test image.", type="duration", default=0.0),
+                Flag("json", "Print the result as JSON.", type="bool"),
             ),
             _subcommand(
                 "logs",

@@ -38,6 +38,8 @@ _BUSY_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.5
 # The command line of every release says this only about a request that it has not sent.
 _NOT_SENT: Final = "cannot reach the master"
+# Parts of the errors with which a quota, a policy or a webhook refuses an object.
+_REFUSALS: Final = ("(Forbidden)", "denied the request", "denied request")
 
 
 class UnlistedMachine(NamedTuple):
@@ -225,11 +227,14 @@ class SshClusterClient:
             if pod.spec.restartPolicy == "Always" and not pod.metadata.HasField("deletionTimestamp")
         }
 
-    async def run_test_pod(self, node: str) -> None:
-        """Proves that a node works by running a small pod to completion on it."""
+    async def run_test_pod(self, remote: RemoteHost) -> None:
+        """Proves that a changed node still works, by running a small pod to completion on it.
+
+        Unlike the pods of `final_check.py`, it runs despite any limitation, so that none causes a rollback.
+        """
         name = f"fleet-check-{secrets.token_hex(4)}"
         spec = {
-            "nodeName": node,
+            "nodeName": remote.name,
             "restartPolicy": "Never",
             "tolerations": [{"operator": "Exists"}],
             # Unlike Kubernetes, Orchestra allows a container without an image. It runs the node's own `true`.
@@ -247,7 +252,13 @@ class SshClusterClient:
                     raise OrchestraError(f"a pod fails there: {reason or 'no message'}")
             return "no pod has run there"
 
-        await self.run("create", "-nkube-system", "-f", "-", stdin=json.dumps(manifest).encode())
+        try:
+            await self.run("create", "-nkube-system", "-f", "-", stdin=json.dumps(manifest).encode())
+        except CommandFailed as error:
+            if not any(refusal in str(error) for refusal in _REFUSALS):
+                raise
+            remote.show_note(f"warning: its health is checked without a test pod: {error}")
+            return
         try:
             await poll_until_ok(why_not, self._timeout_seconds)
         finally:

@@ -10,6 +10,7 @@ from orchestra.hosts.fleet import plans, preflight
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
+from orchestra.hosts.fleet.final_check import check_host
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.kept_volumes import adopt_kept_volumes
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
@@ -19,6 +20,7 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
+from orchestra.hosts.fleet.service_environment import keep_environment
 from orchestra.hosts.fleet.sites.joining import MeshJoin
 from orchestra.hosts.fleet.sites.survey import Survey, survey_hosts
 from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
@@ -182,8 +184,10 @@ class Launch:
 
         await self.fleet.run_on_each(self.fleet.remotes, describe_host)
 
-    async def install(self) -> None:
+    async def install(self) -> bool:
         """Installs Orchestra on the hosts, lets them join the cluster, and applies changed settings.
+
+        Returns False if it has stopped at a host that is not healthy with its new settings.
 
         Masters join one at a time, as Raft requires, and agents all at once. If the hosts are at several
         sites, the agents come before all masters but the first.
@@ -223,11 +227,12 @@ class Launch:
             if not await fleet.run_on(
                 remote, partial(self.changes.apply, settings=_outdated_settings(remote))
             ):
-                return
+                return False
         if self.restore is not None:
             # Removes the backup's nodes that are not among the hosts, and restores the persistent volumes.
             await self.restore.finish(fleet)
         await fleet.run_on_each(fleet.remotes, self._finish)
+        return True
 
     async def _connect_sites(self, mesh: MeshJoin) -> bool:
         """Joins the agents, which run the mesh between the sites. Returns whether all its paths work."""
@@ -294,6 +299,10 @@ class Launch:
             # The host joins later, in `install`. Until then, this is its progress line.
             if len(self.fleet.remotes) > 1:
                 remote.show_step("waits for its turn")
+        master_flags = next((each.host.master for each in self.fleet.remotes if each.host.master), {})
+        # Services that have yet to be set up will start with the new variables.
+        if await keep_environment(remote, master_flags) and remote.installed.roles:
+            remote.has_new_variables = True
         await ensure_haproxy(self.bundles, remote)
         await self._ensure_restic(remote)
         if self._survey.needs_mesh or remote.facts.is_in_mesh:
@@ -307,7 +316,8 @@ class Launch:
         remote.show_step(f"starting its {role}")
         await remote.configure(role, settings)
         init_note = await remote.restart(role)
-        if init_note not in self._shown_init_notes:
+        # If nothing starts the service at boot, `check_hosts` names that limitation.
+        if remote.facts.starts_services and init_note not in self._shown_init_notes:
             self._shown_init_notes.add(init_note)
             remote.show_note(init_note)
 
@@ -364,7 +374,10 @@ class Launch:
             if self._survey.may_need_mesh and MASTER in remote.installed.roles:
                 await self._label_as_master(remote)
             await adopt_kept_volumes(self.fleet.cluster, remote)
-        remote.show_step(f"ready: {' and '.join(remote.installed.roles)}, {remote.installed.release}")
+
+    async def check_hosts(self) -> None:
+        """Runs test pods on the hosts, and says of each that it is ready, or what it cannot do."""
+        await self.fleet.run_on_each(self.fleet.remotes, partial(check_host, self.fleet.cluster))
 
 
 async def _run_fix(remote: RemoteHost, finding: Finding) -> bool:
@@ -413,12 +426,13 @@ def _missing_roles(remote: RemoteHost) -> list[str]:
 def _outdated_settings(remote: RemoteHost) -> dict[str, Settings]:
     """Returns the new settings of each role that needs a restart, by role.
 
-    That is a role whose settings have changed, or any role if the host's last change was interrupted.
+    That is a role whose settings have changed, or any role if the host has new variables or its last change
+    was interrupted.
     """
     installed = remote.installed
-    was_interrupted = bool(installed.fallback)
+    restarts_all = bool(installed.fallback) or remote.has_new_variables
     wanted = {role: remote.desired_settings(role) for role in ROLES if installed.has_joined(role)}
-    return {role: new for role, new in wanted.items() if was_interrupted or new != installed.settings[role]}
+    return {role: new for role, new in wanted.items() if restarts_all or new != installed.settings[role]}
 
 
 async def _stopped_roles(remote: RemoteHost) -> list[str]:

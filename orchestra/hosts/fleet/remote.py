@@ -105,6 +105,8 @@ class RemoteHost:
     place: Place = field(default_factory=Place)
     # Why the `orchestra fleet` command has given up on this host, or "" if it has not.
     failure: str = ""
+    # Whether this command has changed the services' variables, which they read only when they start.
+    has_new_variables: bool = False
     # Whether the host is uninstalled except for its releases, which `removal.finish` deletes.
     has_releases_to_remove: bool = False
 

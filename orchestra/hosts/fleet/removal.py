@@ -15,7 +15,7 @@ from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
 from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
-from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, MASTER
+from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, ENVIRONMENT_FILE, MASTER
 from orchestra.objects.findings.cluster import deletion_warning
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
@@ -192,7 +192,7 @@ async def uninstall(
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
     # An unfinished restore leaves its copy of the backup in RESTORE_FOLDER.
-    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE)
+    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE, ENVIRONMENT_FILE)
     # An interrupted upgrade may have left this record.
     await remote.set_fallback(release="")
     remote.has_releases_to_remove = True

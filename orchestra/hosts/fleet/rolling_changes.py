@@ -128,7 +128,7 @@ class RollingChanges:
         remote.show_step("checking its health")
         pids = {role: await remote.pid(role) for role in remote.installed.roles}
         if AGENT in pids:
-            await cluster.run_test_pod(remote.name)
+            await cluster.run_test_pod(remote)
         await asyncio.sleep(self.settle_seconds)
 
         async def why_not() -> str:
@@ -160,6 +160,6 @@ class RollingChanges:
                 await cluster.wait_until_in_cluster(remote.name, role)
             # The node's Ready condition may date from before the reboot, so only a pod proves that it works.
             if AGENT in remote.installed.roles:
-                await cluster.run_test_pod(remote.name)
+                await cluster.run_test_pod(remote)
         await self._check_health(remote, ready_pods)
         remote.show_step("rebooted")

@@ -38,7 +38,7 @@ class Installer:
         self._join: JoinString | None = request.join or (parse_join_string(stored) if stored else None)
 
     async def run(self) -> None:
-        """Returns when the machine's master votes and its node is Ready. Raises: OrchestraError."""
+        """Returns when the machine's master votes and its node has run a pod. Raises: OrchestraError."""
         launch = self._launch
         machine = self._machine
         was_installed = bool(machine.installed.roles)
@@ -71,7 +71,8 @@ class Installer:
         self._stop_if_failed()
         if self._request.upgrade:
             await self._upgrade()
-            self._stop_if_failed()
+        await launch.check_hosts()
+        self._stop_if_failed()
 
     def _stop_if_failed(self) -> None:
         # The steps of `Launch` print a host's error, and record it instead of raising it.
@@ -143,7 +144,7 @@ class Installer:
             # This updates HAProxy.
             await self._launch.prepare(machine)
             is_changed = machine.desired_settings(AGENT) != machine.installed.settings[AGENT]
-            if is_changed or not await machine.pid(AGENT):
+            if is_changed or machine.has_new_variables or not await machine.pid(AGENT):
                 await joining.start_node(self._launch, machine, join=None)
             else:
                 await joining.wait_until_node_is_ready(machine)
@@ -153,7 +154,6 @@ class Installer:
                 "has volumes of an earlier installation. If they are from another cluster, copy "
                 f"{kept_volumes.manifest_path(machine)} to a master, and run `orchestra create -f` with it"
             )
-        machine.show_step(f"ready: {AGENT}, {machine.installed.release}")
 
     async def _upgrade(self) -> None:
         """Switches the machine to the running Orchestra, and back if it is not healthy then."""
@@ -169,7 +169,7 @@ class Installer:
             await self._upgrade_node(release, former=installed.fallback or installed.release)
 
     async def _upgrade_node(self, release: str, former: str) -> None:
-        """Upgrades a machine that is only a node. It lacks the credentials to run a test pod."""
+        """Upgrades a machine that is only a node. It lacks the credentials to watch its pods."""
         machine = self._machine
         await machine.set_fallback(former)
         try:

@@ -73,6 +73,7 @@ After=network.target network-online.target
 
 [Service]
 Type=notify
+EnvironmentFile=-{layout.environment}
 ExecStart={" ".join(layout.command(program))}
 # This uses the shell's built-in kill, because a minimal system has no /bin/kill.
 ExecReload=/bin/sh -c 'kill -HUP "$$MAINPID"'

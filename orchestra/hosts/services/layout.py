@@ -16,6 +16,8 @@ DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
 INSTALL_DIR = "/opt/orchestra"
 # Lists the Unix users to whom `orchestra install` has given a context, so that `uninstall` finds them.
 ACCOUNTS_FILE = "/etc/orchestra/accounts"
+# The variables that both services get, besides SERVICE_ENVIRONMENT. See `environment.py`.
+ENVIRONMENT_FILE = "/etc/orchestra/environment"
 # The prefixes of environment variables that set flags. For example, ORCHESTRA_AGENT_NAME sets --name.
 FLAG_VARIABLE_PREFIXES = {MASTER: "ORCHESTRA_MASTER_", AGENT: "ORCHESTRA_AGENT_"}
 
@@ -46,6 +48,7 @@ class ServiceLayout:
         self.name = name = f"orchestra-{role}"
         # The YAML file with the role's flags.
         self.config = root / f"etc/orchestra/{role}.yaml"
+        self.environment = root / ENVIRONMENT_FILE.lstrip("/")
         # The file that starts the service at boot. A machine uses one of the three: systemd's, OpenRC's, or
         # cron's if it has neither of those.
         self.unit = root / f"etc/systemd/system/{name}.service"

@@ -21,6 +21,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from orchestra.hosts.services.environment import read_environment
 from orchestra.hosts.services.layout import (
     OOM_SCORES,
     OPEN_FILES_MAX,
@@ -140,11 +141,11 @@ class ServiceSupervisor:
                 stdin=subprocess.DEVNULL,
                 stdout=self._child_output,
                 stderr=self._child_output,
-                env=SERVICE_ENVIRONMENT | notify_variables,
+                env=SERVICE_ENVIRONMENT | read_environment(self._layout.environment) | notify_variables,
                 start_new_session=True,
             )
         except OSError as error:
-            self._handle_exit(f"cannot be run ({self._program}: {error.strerror})")
+            self._handle_exit(f"cannot be run ({error.filename or self._program}: {error.strerror})")
             return
         self._log.write_message(f"started the {self._layout.role} pid={self._child.pid}")
         self._set_state(self._state._replace(child=process_identity(self._child.pid)))

@@ -12,6 +12,8 @@ NODE: Final = "node"
 # The image label BUILT_BY has the value PUSH if `orchestra push` has assembled the image.
 BUILT_BY: Final = "orchestra.dev/built-by"
 PUSH: Final = "push"
+# A node removes an image with this label when no pod has used it for that many seconds.
+KEEP_SECONDS: Final = "orchestra.dev/keep-seconds"
 # Not a label: the environment variable PATH of a container whose image sets none.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # BUILT_FOR is an annotation of an OCI image index. It has the value NODES if the user named no platforms, so

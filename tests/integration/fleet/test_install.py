@@ -79,6 +79,15 @@ def join_string(said):
     return re.search(r"orc1\.\S+", said)[0]
 
 
+def assert_ready(said):
+    """The machine that runs the tests may lack a cgroup controller."""
+    limitations = [each for each in re.findall("    - (.*)", said) if "limits of pods" not in each]
+    assert not limitations
+    assert re.search(r"  (ready|limited): ", said)
+    assert "not tested" not in said
+    assert "what is left" not in said
+
+
 @pytest.fixture(autouse=True)
 async def _cached_bundle():
     await BundleBuilder(cache=CACHE / "orchestra").for_host(local_facts(MachinePurpose()))
@@ -108,6 +117,7 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         first.pi(f"mkdir .kube && echo {shlex.quote(OTHER_KUBECONFIG)} >.kube/config")
         said = first.pi(f"sudo {ORCHESTRA} install")
         assert "kubectl config use-context work" in said
+        assert_ready(said)
         assert first.root("find /home/pi ! -user pi") == ""
         for home in ("/root", "/home/pi"):
             kubectl = (
@@ -117,7 +127,11 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         first.pi(f"echo {shlex.quote(NOTES)} | orchestra apply -f -")
         await first.until("curl -s http://127.0.0.1/starts", "started")
 
-        assert "is a node of the cluster" in second.root(f"{ORCHESTRA} install --join {join_string(said)}")
+        said = second.root(f"{ORCHESTRA} install --join {join_string(said)}")
+        assert "is a node of the cluster" in said
+        assert_ready(said)
+        await first.until("orchestra image ls 2>&1 | grep -c orchestra-check", "0")
+        assert "orchestra-check" not in first.root("orchestra get pods,services,pvc,pv -A")
         assert second.root("grep -rlF orc1. /etc/orchestra", 1) == ""
         assert "orchestra delete node pi2" in second.root("orchestra uninstall --yes")
         assert second.traces() == set()
@@ -131,6 +145,36 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         left = first.pi("cat .kube/config")
         assert "work.invalid" in left
         assert "orchestra" not in left
+
+
+@needs("haproxy")
+async def test_an_installation_keeps_its_variables_and_names_its_limitations(tmp_path):
+    with Machines(tmp_path, 1) as machines:
+        first = Terminal(machines, "pi1")
+        first.root("rm $(which -a cron | head -n 1); mkdir -p /opt/tools; mv $(which nft) /opt/tools")
+        first.root("! which cron crond nft")
+        proxy = "http://me:se$cret@127.0.0.1:9"
+        said = first.root(f"PATH=$PATH:/opt/tools https_proxy='{proxy}' {ORCHESTRA} install")
+        assert "installed, with limitations:" in said
+        assert "ready:" not in said
+        assert re.findall(r".*\bboot\b.*", said) == re.findall(".*- nothing starts it.*", said) != []
+        assert "pod network" not in said
+        assert "test pod," not in said
+        assert "se$cret" not in said
+        first.pi("cat /etc/orchestra/environment", 1)
+        variables = "tr '\\0' '\\n' </proc/$(orchestra service status agent --pid)/environ"
+        assert f"https_proxy={proxy}\n" in first.root(variables)
+        assert "proxy" not in first.root("orchestra run env --restart=Never --rm -i --command -- env").lower()
+
+        first.root("orchestra create quota none -n kube-system --hard=pods=0")
+        said = first.root(f"{ORCHESTRA} install")
+        assert "restarting" not in said
+        assert "persistent volumes are not tested" in said
+        assert "orchestra-check" not in first.root("orchestra get pods,services,pvc -A; orchestra image ls")
+
+        said = first.root(f"HTTPS_PROXY= {ORCHESTRA} install --set agent.network=host --settle=0s")
+        assert "- it has no working pod network" in said
+        assert "https_proxy" not in first.root(variables)
 
 
 @pytest.mark.exhaustive

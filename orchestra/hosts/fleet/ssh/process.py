@@ -6,7 +6,6 @@ For a host that is this machine itself, the subprocess is a shell instead.
 import asyncio
 import contextlib
 import os
-import re
 import signal
 import subprocess
 from collections.abc import Callable, Sequence
@@ -14,6 +13,7 @@ from typing import Self, TypedDict, cast
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS
+from orchestra.hosts.services.environment import inherited_variables
 
 OUTPUT_BYTES_MAX = 4 << 20
 
@@ -30,9 +30,6 @@ _DETACHED: _SpawnOptions = {
     "start_new_session": True,
     "creationflags": getattr(subprocess, "CREATE_NO_WINDOW", 0),
 }
-# The variables that a command on this machine inherits. A package manager may need the proxies. Other
-# variables, such as ORCHESTRA_TOKEN, would change what the `orchestra` commands in the scripts do.
-_LOCAL_VARIABLES = re.compile("HOME|(https?|no)_proxy", re.IGNORECASE)
 # What the user has to install if ssh is missing.
 _SSH_PACKAGE = 'the optional feature "OpenSSH Client"' if IS_WINDOWS else "OpenSSH's client (openssh-client)"
 
@@ -96,12 +93,12 @@ class SshProcess(asyncio.SubprocessProtocol):
 
     @classmethod
     async def start_locally(cls, command: str) -> Self:
-        """Runs a command on this machine as sshd would: with a shell, and without the caller's variables.
+        """Runs a command on this machine as sshd would: with a shell, and with few of the caller's variables.
 
         Raises: OrchestraError.
         """
-        environment = {name: value for name, value in os.environ.items() if _LOCAL_VARIABLES.fullmatch(name)}
-        environment["PATH"] = "/usr/local/bin:/usr/bin:/bin"
+        # Other variables, such as ORCHESTRA_TOKEN, would change what `orchestra` does in the scripts.
+        environment = inherited_variables(os.environ)
         loop = asyncio.get_running_loop()
         try:
             _, process = await loop.subprocess_exec(
