@@ -68,8 +68,8 @@ async def _check_on_node(remote: RemoteHost, keep_seconds: int) -> NodeReport | 
     seconds = min(remote.timeout_seconds, _POD_SECONDS)
     flags = "--json", f"--keep-image={keep_seconds}s", f"--timeout={seconds:g}s"
     try:
-        # The check may run two pods.
-        result = await remote.run_orchestra("service", "check", AGENT, *flags, seconds=2 * seconds + 120)
+        # The check may run up to four pods.
+        result = await remote.run_orchestra("service", "check", AGENT, *flags, seconds=4 * seconds + 120)
     except CommandFailed as error:
         if error.result.code == _USAGE_ERROR and "check" in error.result.err:
             return None

@@ -24,6 +24,7 @@ from orchestra.hosts.node_check import probe
 from orchestra.hosts.node_check.pods import NAME
 from orchestra.images.building.images import Blob, ImageTree, canonical_json, descriptor_of, image_of
 from orchestra.images.oci import labels, media_types
+from orchestra.images.oci.references import CHECK_REPOSITORY
 from orchestra_agent.node.program_platform import own_platform
 
 # All files are in this folder, which no node has. So the command cannot start where the image is ignored.
@@ -147,6 +148,6 @@ def serving(image: ImageTree) -> Iterator[str]:
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
-            yield f"127.0.0.1:{server.server_address[1]}/{NAME}@{image.descriptor.digest}"
+            yield f"127.0.0.1:{server.server_address[1]}/{CHECK_REPOSITORY}@{image.descriptor.digest}"
         finally:
             server.shutdown()

@@ -11,7 +11,7 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -42,7 +42,9 @@ async def check_node(
 ) -> NodeReport:
     """Runs the test pod, for at most `seconds`. The node keeps the test image for `keep_seconds` afterwards.
 
-    `local_master` is the agent's flag of that name. Raises: OrchestraError if the node runs no pod at all; OSError.
+    `local_master` is the agent's flag of that name.
+
+    Raises: OrchestraError if the node runs no pod at all; OSError.
     """
     identity = IdentityFiles(data_dir)
     state = identity.load_state()
@@ -77,7 +79,14 @@ class _NodeCheck:
         self._folder = data_dir / NAME
 
     async def run(self, keep_seconds: int) -> NodeReport:
-        lacking = pods.lacking_conditions(await self._settled_node())
+        before = pods.lacking_conditions(await self._settled_node())
+        report = await self._check(before, keep_seconds)
+        # After a restart of the agent, the first conditions may have been those of its previous run.
+        after = pods.lacking_conditions(await self._settled_node())
+        return report if after.keys() == before.keys() else await self._check(after, keep_seconds)
+
+    async def _check(self, lacking: Mapping[str, str], keep_seconds: int) -> NodeReport:
+        """Tests all that the node claims to have. `lacking` is the result of `pods.lacking_conditions`."""
         limitations = list(lacking.values())
         try:
             await asyncio.to_thread(find_haproxy)

@@ -14,7 +14,7 @@ from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
 from orchestra.images.distribution.logins import DOCKER_HUB_SERVER, canonical_host, login_of
 from orchestra.images.oci.documents import member, members, string_map
 from orchestra.images.oci.errors import FormatError
-from orchestra.images.oci.references import DOCKER_HUB, Reference, is_repository
+from orchestra.images.oci.references import CHECK_REPOSITORY, DOCKER_HUB, Reference, is_repository
 from orchestra.objects.syntax.settings import read_settings
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_reader import plain_value
@@ -72,6 +72,8 @@ class Registries:
         """
         host = canonical_host(reference.host)
         mirror = self._mirrors.get(host, self._mirrors.get("*", _Mirror()))
+        if reference.repository == CHECK_REPOSITORY and is_loopback(host):
+            mirror = _Mirror()
         hosts = [canonical_host(urlsplit(url).netloc) for url in mirror.urls]
         asks_registry = host not in hosts and not (hosts and self._only_mirrors)
         with _within(str(self._path)):

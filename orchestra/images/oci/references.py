@@ -14,6 +14,9 @@ _DNS_LABEL: Final = r"[a-zA-Z0-9]+(?:-+[a-zA-Z0-9]+)*"
 _HOST: Final = re.compile(rf"(?:{_DNS_LABEL}(?:\.{_DNS_LABEL})*|\[[0-9a-fA-F:]+\])(?::[0-9]{{1,5}})?")
 _TAG: Final = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 
+# The repository of the image that `orchestra service check` serves to its own node, on loopback.
+CHECK_REPOSITORY: Final = "orchestra-check"
+
 
 class Reference(NamedTuple):
     """A parsed image reference. It has a tag, a digest or both."""
