@@ -54,12 +54,13 @@ def _collect() -> tuple[dict[str, Path], list[str]]:
     files = {"probe.py": Path(probe.__file__)}
     mapped: dict[int, Path] = {}
     for line in lines:
+        fields = line.split(maxsplit=5)
         if line.startswith("module "):
             _, name, file = line.split(" ", 2)
             path = Path(file)
             package = name.split(".") if path.stem == "__init__" else name.split(".")[:-1]
             files["/".join(["modules", *package, path.name])] = path
-        elif len(fields := line.split(maxsplit=5)) == 6 and fields[5].startswith("/"):
+        elif len(fields) == 6 and fields[5].startswith("/"):
             mapped[int(fields[0].partition("-")[0], 16)] = Path(fields[5])
     # A Python without a loader is static, or was started by running the loader as a program.
     loader = mapped.get(dict(struct.iter_unpack("LL", bytes.fromhex(vector))).get(_AT_BASE, 0))
@@ -80,6 +81,28 @@ def _collect() -> tuple[dict[str, Path], list[str]]:
     return existing, [*start, f"{_FOLDER}/python", *_FLAGS, f"{_FOLDER}/probe.py"]
 
 
+def _needed_bytes(path: Path) -> int:
+    """Returns a file's size, without the debug information that follows the segments of an ELF file.
+
+    That is most of some builds of Python. Source: elf(5).
+    """
+    with path.open("rb") as file:
+        header = file.read(64)
+        if not header.startswith(b"\x7fELF"):
+            return path.stat().st_size
+        is_64_bit = header[4] == 2
+        table_offset, entry_bytes, count = struct.unpack_from(
+            "=32xQ14xHH" if is_64_bit else "=28xI10xHH", header
+        )
+        file.seek(table_offset)
+        # The offset and the size of each segment.
+        segments = [
+            struct.unpack_from("=8xQ16xQ" if is_64_bit else "=4xI8xI", file.read(entry_bytes))
+            for _ in range(count)
+        ]
+    return int(max(map(sum, segments)))
+
+
 def _layer(files: Mapping[str, Path]) -> bytes:
     """Returns a tar archive. It is not compressed, because it only passes the loopback device."""
     buffer = io.BytesIO()
@@ -94,7 +117,7 @@ def _layer(files: Mapping[str, Path]) -> bytes:
                 archive.addfile(entry)
                 continue
             stored[path] = entry.name
-            entry.size = path.stat().st_size
+            entry.size = _needed_bytes(path)
             with path.open("rb") as file:
                 archive.addfile(entry, file)
     return buffer.getvalue()

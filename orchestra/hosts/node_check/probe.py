@@ -1,12 +1,11 @@
 """The program in the test image: `probe.py STEP...`. It reports the steps that fail, and exits with 0.
 
 The report is a line for each failure, and then the line "done". It goes to the volume, and becomes the
-termination message. The image has only the modules that this file imports. `socket` would add a dozen, which
-a slow node must compile.
+termination message. The image has only the modules that this file imports.
 """
 
-import _socket
 import os
+import socket
 import sys
 import time
 
@@ -23,10 +22,10 @@ def _connect(host: str, port: int) -> str:
     """Resolves a Service's name, and connects to it. Returns what has failed, or ""."""
     try:
         # Bytes, because a str needs the codec idna.
-        family, kind, _, _, address = _socket.getaddrinfo(host.encode(), port, 0, _socket.SOCK_STREAM)[0]
+        family, kind, _, _, address = socket.getaddrinfo(host.encode(), port, 0, socket.SOCK_STREAM)[0]
     except OSError as error:
         return f"the cluster's DNS does not resolve {host} ({error.strerror}): {_ADVICE}"
-    connection = _socket.socket(family, kind)
+    connection = socket.socket(family, kind)
     try:
         connection.settimeout(2)
         connection.connect(address)
@@ -39,18 +38,20 @@ def _connect(host: str, port: int) -> str:
 
 def _reach(host: str, port: int) -> str:
     deadline = time.monotonic() + _PATIENCE_SECONDS
-    while (problem := _connect(host, port)) and time.monotonic() < deadline:
+    while True:
+        problem = _connect(host, port)
+        if not problem or time.monotonic() > deadline:
+            return problem
         time.sleep(0.2)
-    return problem
 
 
-def _listen(port: int) -> _socket.socket:
+def _listen(port: int) -> socket.socket:
     """Listens on all IP families of the pod. The kernel completes connections without `accept`."""
     try:
-        listener = _socket.socket(_socket.AF_INET6)
-        listener.setsockopt(_socket.IPPROTO_IPV6, _socket.IPV6_V6ONLY, 0)
+        listener = socket.socket(socket.AF_INET6)
+        listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
     except OSError:
-        listener = _socket.socket(_socket.AF_INET)
+        listener = socket.socket(socket.AF_INET)
     listener.bind(("", port))
     listener.listen()
     return listener

@@ -151,7 +151,8 @@ class _NodeCheck:
             await asyncio.sleep(_POLL_SECONDS)
             # The pod is read first: if it has ended, its report is complete.
             pod = await self._mirror_pod(name) or core.Pod()
-            if report.exists() and (found := pods.probe_limitations(report.read_text())) is not None:
+            found = pods.probe_limitations(report.read_text()) if report.exists() else None
+            if found is not None:
                 return found
             if why := pods.why_stuck(pod):
                 raise PodDidNotRun(why)

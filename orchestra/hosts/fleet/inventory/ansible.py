@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from difflib import get_close_matches
+from functools import lru_cache
 from pathlib import Path
 
 from orchestra.hosts.fleet.inventory.hosts import (
@@ -231,8 +232,8 @@ class AnsibleInventory:
             if key in _KEYS:
                 if node.value is not None:
                     supported[key] = (path, node)
-            elif name not in self._warnings and (hint := _hint_for_ignored(name)):
-                self._warnings[name] = f'{path}:{node.line}: the variable "{name}" is ignored{hint}'
+            elif hint := _hint_for_ignored(name):
+                self._warnings.setdefault(name, f'{path}:{node.line}: the variable "{name}" is ignored{hint}')
         return supported
 
 
@@ -246,6 +247,7 @@ def _assignment(text: str, line: int) -> tuple[str, TreeNode]:
     return key, TreeNode(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
 
 
+@lru_cache(maxsize=1024)
 def _hint_for_ignored(name: str) -> str:
     """Returns the end of a warning about a variable that is not read, or "" if it is for another program."""
     spelled = name.lower().replace("-", "_")
