@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 
 from orchestra.cli.session import Session
-from orchestra.hosts.node_check.running import check_node
+from orchestra.hosts.node_check.running import AgentFlags, check_node
 from orchestra.hosts.services.environment import read_environment
 from orchestra.hosts.services.flag_file import parse_entries
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, SERVICE_ENVIRONMENT, ServiceLayout
@@ -25,9 +25,8 @@ def check_agent(session: Session, layout: ServiceLayout) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
     local_master = str(flags.get("local-master") or "")
-    report = asyncio.run(
-        check_node(data_dir, manifest_dir, local_master, options.timeout, int(options.keep_image))
-    )
+    agent = AgentFlags(data_dir, manifest_dir, local_master, ignores_images=flags.get("images") == "ignore")
+    report = asyncio.run(check_node(agent, options.timeout, int(options.keep_image)))
     if options.json:
         session.print_line(json.dumps(report._asdict()))
     elif report.limitations:

@@ -13,7 +13,7 @@ import secrets
 import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError
 from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
@@ -37,25 +37,30 @@ class PodDidNotRun(OrchestraError):
     """A test pod has failed, or has not finished in time."""
 
 
-async def check_node(
-    data_dir: Path, manifest_dir: Path, local_master: str, seconds: float, keep_seconds: int
-) -> NodeReport:
-    """Runs the test pod, for at most `seconds`. The node keeps the test image for `keep_seconds` afterwards.
+class AgentFlags(NamedTuple):
+    """The flags of the node's agent that the check has to know."""
 
-    `local_master` is the agent's flag of that name.
+    data_dir: Path
+    manifest_dir: Path
+    local_master: str
+    ignores_images: bool
+
+
+async def check_node(flags: AgentFlags, seconds: float, keep_seconds: int) -> NodeReport:
+    """Runs the test pod, for at most `seconds`. The node keeps the test image for `keep_seconds` afterwards.
 
     Raises: OrchestraError if the node runs no pod at all; OSError.
     """
-    identity = IdentityFiles(data_dir)
+    identity = IdentityFiles(flags.data_dir)
     state = identity.load_state()
     if not state.name or not state.masters:
         raise OrchestraError("the agent has not joined a cluster: see `orchestra service logs agent`")
     tls = identity.load_tls()
     credentials = Credentials(tls.authorities, tls.certificate, tls.key)
-    masters = ",".join(filter(None, (local_master, state.masters)))
-    with _locked(data_dir):
+    masters = ",".join(filter(None, (flags.local_master, state.masters)))
+    with _locked(flags.data_dir):
         async with Client(masters, credentials=credentials, retry_seconds=_CALL_SECONDS) as client:
-            return await _NodeCheck(client, state.name, data_dir, manifest_dir, seconds).run(keep_seconds)
+            return await _NodeCheck(client, state.name, flags, seconds).run(keep_seconds)
 
 
 @contextlib.contextmanager
@@ -70,13 +75,14 @@ def _locked(data_dir: Path) -> Iterator[None]:
 
 
 class _NodeCheck:
-    def __init__(self, client: Client, node: str, data_dir: Path, manifest_dir: Path, seconds: float) -> None:
+    def __init__(self, client: Client, node: str, flags: AgentFlags, seconds: float) -> None:
         self._client = client
         self._node = node
         self._seconds = seconds
         # The paths are fixed, so that a check replaces what a killed one has left.
-        self._manifest = manifest_dir / f"{NAME}.json"
-        self._folder = data_dir / NAME
+        self._manifest = flags.manifest_dir / f"{NAME}.json"
+        self._folder = flags.data_dir / NAME
+        self._ignores_images = flags.ignores_images
 
     async def run(self, keep_seconds: int) -> NodeReport:
         before = pods.lacking_conditions(await self._settled_node())
@@ -92,7 +98,9 @@ class _NodeCheck:
             await asyncio.to_thread(find_haproxy)
         except NoHAProxy as error:
             limitations.append(f"it serves no Ingress and no Gateway: {error}")
-        if "PodsIsolated" not in lacking:
+        if self._ignores_images:
+            limitations.append("it runs no images: the agent runs with --images=ignore")
+        elif "PodsIsolated" not in lacking:
             has_network = POD_NETWORK not in lacking
             try:
                 with serving(build_image(keep_seconds)) as image:
