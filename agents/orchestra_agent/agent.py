@@ -5,6 +5,7 @@ the previous one.
 """
 
 import asyncio
+from typing import TYPE_CHECKING
 
 from orchestra.aio import notify
 from orchestra.aio.supervisor import SupervisedFailure
@@ -34,10 +35,17 @@ from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
+if TYPE_CHECKING:
+    from orchestra_agent.node.namespace_denial import NamespaceDenial
+
 log = get_logger("agent")
 
 # With stop_pods_on_exit: how long the spawner of a killed agent waits for a new one before it stops the pods.
 _LINGER_SECONDS = 15.0
+
+
+class NamespacesAllowed(Exception):
+    """The agent has ended its spawner, so that a new agent process can start one that has namespaces."""
 
 
 class Agent:
@@ -47,12 +55,14 @@ class Agent:
         prepare_kubelet_root(settings.data_dir, settings.kubelet_dir)
         self.parts = AgentParts(settings, clock or SystemClock(), MasterHandler)
         self.ready = asyncio.Event()
+        self._denial: NamespaceDenial | None = None
 
     async def run(self, stop: asyncio.Event, live: LiveSettings[AgentSettings] | None = None) -> None:
         """Connects to the spawner, takes over running pods, and serves until `stop` is set.
 
         live: supplies new settings when the configuration is reloaded.
-        Raises: RuntimeFailure when containers cannot be run here, RuntimeLost when the spawner dies.
+        Raises: RuntimeFailure when containers cannot be run here, RuntimeLost when the spawner dies,
+        NamespacesAllowed.
         """
         parts = self.parts
         settings = parts.settings
@@ -99,6 +109,8 @@ class Agent:
             if stored.services:
                 parts.node_port_proxy.catalog.load(stored.services)
             parts.assemble(runtime, address, recovered, stored)
+            if runtime.isolation != NAMESPACES and settings.runtime != "host":
+                await self._explain_denial(is_spawner_new=runtime.spawner_pid != 0)
             await asyncio.to_thread(parts.known_volumes.load)
             parts.fallback.restore(stored.loopback, idle=none_running)
             network = parts.network
@@ -128,6 +140,11 @@ class Agent:
                 except RuntimeLost:
                     # The pods died with the spawner, but the next agent will restart them. So the master is
                     # asked to wait for RESTART_SECONDS before it replaces them.
+                    await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
+                    raise
+                except NamespacesAllowed:
+                    self._stop_pod_updates()
+                    stop_containers = True
                     await parts.session.say_goodbye(restarting_s=RESTART_SECONDS)
                     raise
                 parts.store.save_services(parts.node_port_proxy.catalog.dump)
@@ -162,6 +179,27 @@ class Agent:
             if stop_containers:
                 unmount_kubelet_root(settings.data_dir)
 
+    async def _explain_denial(self, *, is_spawner_new: bool) -> None:
+        from orchestra_agent.node.namespace_denial import NamespaceDenial
+
+        self._denial = await asyncio.to_thread(NamespaceDenial, is_spawner_new=is_spawner_new)
+        self.parts.context.namespace_denial = self.parts.status.namespace_denial = self._denial.message
+        log.warning("this node has no namespaces", why=self._denial.message)
+
+    async def _wait_for_namespaces(self, denial: "NamespaceDenial") -> None:
+        """Raises NamespacesAllowed once the machine is fixed and no container runs."""
+        parts = self.parts
+
+        def report() -> None:
+            parts.context.namespace_denial = parts.status.namespace_denial = denial.message
+            # The condition PodsIsolated is sent only at the start of a session.
+            parts.session.replace_stream()
+
+        await denial.wait_until_lifted(
+            lambda: [each.status for each in parts.registry.reports()], changed=report
+        )
+        raise NamespacesAllowed
+
     def _reconfigure(self, settings: AgentSettings) -> None:
         """Applies the settings that can change while the agent runs."""
         parts = self.parts
@@ -191,8 +229,10 @@ class Agent:
 
     async def _wait_for_stop(self, stop: asyncio.Event, *, has_pods: bool) -> None:
         """Returns once `stop` is set. Raises the error of an essential actor that has crashed."""
+        watches = [] if self._denial is None else [self._wait_for_namespaces(self._denial)]
         try:
             await first_of(
+                *watches,
                 stop.wait(),
                 self.parts.root.wait_for_failure(),
                 # This raises if the masters have permanently rejected the token for joining the cluster. On a

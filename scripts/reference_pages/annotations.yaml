@@ -415,6 +415,11 @@ sections:
       means: >-
         On a node whose agent does not run as root: containers can run as any user ID below this number.
       see: how-to/rootless.md
+    orchestra.dev/no-images:
+      where: Node
+      by: the agent
+      means: Present if the machine denies the agent namespaces, so that containers with an image do not start.
+      see: concepts/nodes.md#without-namespaces
     orchestra.dev/user-namespaces:
       where: Node
       by: the agent

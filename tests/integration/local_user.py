@@ -4,7 +4,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -18,10 +18,13 @@ from tests.waiting import DEADLINE_SECONDS
 class User:
     """Types commands in a home directory of their own."""
 
-    def __init__(self, home: Path, name: str) -> None:
+    def __init__(self, home: Path, name: str, *, through: Sequence[str] = ()) -> None:
+        """`through` is a command that replaces the usual way to become an ordinary user."""
         self.home = home
         self.data_dir = home / ".local/share/orchestra/cluster"
-        self._through = () if name == "root" else (sys.executable, as_nobody.__file__, "--equipped")
+        self._through = (
+            () if name == "root" else through or (sys.executable, as_nobody.__file__, "--equipped")
+        )
         if name != "root":
             os.chown(home, as_nobody.NOBODY, as_nobody.NOBODY)
 

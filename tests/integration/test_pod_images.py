@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+import subprocess
 from contextlib import asynccontextmanager
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from orchestra.objects.kinds import EVENT, POD
 from tests.conformance.networking import becomes
 from tests.conformance.place import Place, container, is_over, pod
-from tests.images import busybox, registry
+from tests.images import busybox, layer, registry
 from tests.integration.clusters import cluster_of
 from tests.needs import needs_root
 
@@ -51,6 +52,32 @@ async def test_an_unused_image_goes_when_the_disk_is_short(tmp_path):
         log = place.cluster.data_dir / "n1.log"
         await asyncio.to_thread(becomes, lambda: "removed an unused image" in log.read_text(), True)
         assert not list((place.cluster.data_dir / "n1/images").rglob("busybox"))
+
+
+async def test_an_image_with_deleted_files_runs_from_a_data_directory_on_overlayfs(tmp_path):
+    for name in ("lower", "upper", "work", "data"):
+        (tmp_path / name).mkdir()
+    options = "lowerdir=lower,upperdir=upper,workdir=work"
+    mount = ["mount", "-t", "overlay", "-o", options, "overlay", tmp_path / "data"]
+    await asyncio.to_thread(subprocess.run, mount, cwd=tmp_path, check=True)
+    layers = [
+        busybox(),
+        layer({"/x/deleted": "", "/x/kept": "", "/x/emptied/old": "", "/x/late": ""}),
+        layer({"/x/.wh.deleted": ""}),
+        layer({"/x/emptied/.wh..wh..opq": "", "/x/emptied/new": ""}),
+    ]
+    try:
+        with registry(tmp_path) as images:
+            images.push("library/busybox:1", layers, {})
+            flags = [f"--registries={images.mirrors}"]
+            async with cluster_of(1, agent_flags=flags, data_dir=tmp_path / "data/up") as (cluster, client):
+                listing = container("sh", "-c", "rm /x/late && find /x | sort", image="busybox:1")
+                output = await Place(client, cluster, "default").output(
+                    pod("p", listing, restartPolicy="Never")
+                )
+    finally:
+        await asyncio.to_thread(subprocess.run, ["umount", "--lazy", tmp_path / "data"], check=True)
+    assert output.split() == ["/x", "/x/emptied", "/x/emptied/new", "/x/kept"]
 
 
 @pytest.mark.parametrize("flag", ["--images=ignore", "--runtime=host"])

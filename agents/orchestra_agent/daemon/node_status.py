@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from orchestra.base.clock import Clock
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.network.sites import public_host
-from orchestra.objects.pods.isolation import NAMESPACES, USER_NAMESPACES_LABEL
+from orchestra.objects.pods.isolation import NAMESPACES, NO_IMAGES_LABEL, USER_NAMESPACES_LABEL
 from orchestra.objects.pods.network import HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -54,6 +54,8 @@ class NodeStatus:
         self._clock = clock
         self._pressure_conditions = pressure_conditions
         self._load = facts.LoadMeter(settings.data_dir)
+        # As in WorkerContext.
+        self.namespace_denial = ""
 
     def register(self, instance: str, pods: Iterable[wire.PodReport]) -> wire.Register:
         """Returns the first message of a session. `instance` is a random id of this agent process."""
@@ -106,7 +108,9 @@ class NodeStatus:
             message.labels[HOST_NETWORK_LABEL] = HOST_NAMESPACE
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"
-        message.conditions.append(facts.isolation_condition(isolation, now_ns))
+        if self.namespace_denial and not settings.ignores_images:
+            message.labels[NO_IMAGES_LABEL] = "true"
+        message.conditions.append(facts.isolation_condition(isolation, now_ns, self.namespace_denial))
         message.conditions.append(
             limit_support.condition(cgroups, limit_support.why_not_enforced(cgroups), now_ns)
         )

@@ -16,7 +16,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.errors import STORAGE_FAILURE, FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra_agent.images.contract import (
     INVALID_NAME,
@@ -343,7 +343,7 @@ class NodeImages:
             await self._collect_garbage()
             raise
         except (OSError, ValueError) as error:
-            raise ImageFailure(f"cannot store images in {self._layout.root}: {error}") from error
+            raise ImageFailure(f"{STORAGE_FAILURE} {self._layout.root}: {error}") from error
         finally:
             self._needs_flush.set()
 

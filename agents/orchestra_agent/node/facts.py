@@ -16,7 +16,14 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.images.oci.labels import VARIANT
 from orchestra.objects.network.sites import is_dns_name
-from orchestra.objects.pods.isolation import IDS_LABEL, NAMESPACES, RUNTIME_LABEL, USER_LABEL
+from orchestra.objects.pods.isolation import (
+    IDS_LABEL,
+    NAMESPACES,
+    NAMESPACES_DENIED,
+    PODS_ISOLATED,
+    RUNTIME_LABEL,
+    USER_LABEL,
+)
 from orchestra.objects.pods.resources import amount_of
 from orchestra.objects.quantity import parse_quantity, quantity_of_bytes
 from orchestra.objects.times import time_from_ns
@@ -120,17 +127,20 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
     return {**found, **user_labels}
 
 
-def isolation_condition(isolation: str, now_ns: int) -> core.NodeCondition:
-    """Returns the Node condition PodsIsolated, which is true if containers run in Linux namespaces."""
-    is_isolated = isolation == NAMESPACES
+def isolation_condition(isolation: str, now_ns: int, denial: str = "") -> core.NodeCondition:
+    """Returns the Node condition PodsIsolated. `denial` says why the machine denies namespaces, if so."""
+    if isolation == NAMESPACES:
+        reason, message = "NamespacesInUse", "containers have namespaces"
+    elif denial:
+        reason, message = NAMESPACES_DENIED, denial
+    else:
+        reason, message = "NoNamespaces", "containers are process groups: the agent runs with --runtime=host"
     now = time_from_ns(now_ns)
     return core.NodeCondition(
-        type="PodsIsolated",
-        status="True" if is_isolated else "False",
-        reason="NamespacesInUse" if is_isolated else "NoNamespaces",
-        message="containers have namespaces"
-        if is_isolated
-        else "containers are process groups: namespaces are switched off or not permitted",
+        type=PODS_ISOLATED,
+        status="True" if isolation == NAMESPACES else "False",
+        reason=reason,
+        message=message,
         lastHeartbeatTime=now,
         lastTransitionTime=now,
     )

@@ -135,6 +135,14 @@ class WorkerContext:
     # The uids of the starting pods whose Pending status has not been sent yet. It is delayed briefly, so that
     # a pod that starts quickly reports only Running, which saves the master a write.
     delayed_reports: set[str] = field(default_factory=set)
+    # Why the machine denies namespaces, with the remedy. It is "" if the node has them, or has chosen to do
+    # without them with --runtime=host.
+    namespace_denial: str = ""
+
+    @property
+    def refuses_fallback(self) -> bool:
+        """Whether no flag has allowed containers to get the node's files in place of an image or a volume."""
+        return bool(self.namespace_denial) and not self.settings.ignores_images
 
     @property
     def why_no_images(self) -> str:

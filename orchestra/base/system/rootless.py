@@ -1,4 +1,4 @@
-"""Checks the prerequisites for rootless containers: user namespaces, subordinate IDs and slirp4netns.
+"""Checks the prerequisites for rootless containers: subordinate IDs and slirp4netns.
 
 With them, a node's agent that does not run as root can give containers several user IDs and their own
 network. Each `why_no_...` function returns a message with the problem and its remedy, or "" if there is none.
@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 # The files that list each user's subordinate user IDs and group IDs.
 _USERS = Path("/etc/subuid")
 _GROUPS = Path("/etc/subgid")
-_APPARMOR: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 _TUN: Final = "/dev/net/tun"
 # The required programs, each with the package that contains it.
 _ID_PROGRAMS: Final = {"newuidmap": "uidmap", "newgidmap": "uidmap"}
@@ -78,20 +77,6 @@ def find_program(name: str) -> str:
     return shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or ""
 
 
-def why_no_namespaces() -> str:
-    """Checks whether AppArmor restricts user namespaces, as on Ubuntu 24.04.
-
-    An AppArmor profile can lift the restriction for one program, which this does not detect. So a message
-    does not prove that creating a user namespace will fail.
-    """
-    if _read(_APPARMOR).strip() != "1":
-        return ""
-    return (
-        "AppArmor denies ordinary users namespaces: "
-        f"`sudo sysctl kernel.{_APPARMOR.name}=0` allows them until the next boot"
-    )
-
-
 def why_no_ids() -> str:
     """Checks that this user can have a user namespace with subordinate ids."""
     if not all(subordinate_id_ranges()):
@@ -124,10 +109,10 @@ def why_no_network() -> str:
 def is_problem_fixed(message: str) -> bool:
     """Whether `message` contains an earlier result of a `why_no_...` function that no longer applies."""
     # Each message of the checks contains one of these.
-    markers = (" has no range in ", " missing: ", " may not open ", "AppArmor")
+    markers = (" has no range in ", " missing: ", " may not open ")
     if not any(marker in message for marker in markers):
         return False
-    current_problems = (why_no_ids(), why_no_network(), why_no_namespaces())
+    current_problems = (why_no_ids(), why_no_network())
     return not any(problem and problem in message for problem in current_problems)
 
 

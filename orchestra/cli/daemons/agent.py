@@ -5,6 +5,7 @@ Most imports are lazy, because agents run on machines with little memory.
 
 import contextlib
 import os
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -52,6 +53,11 @@ def run_agent_command(session: Session) -> int:
     """Runs an agent until it is stopped, or with --reset removes its data. Returns the exit code."""
     if session.arguments:
         raise UsageError(f"agent takes no arguments, got {session.arguments[0]!r}")
+    if os.geteuid():
+        from orchestra.base.system.namespace_rules import enter_profile
+
+        enter_profile()
+    environment = dict(os.environ)
     sources = FlagSources("agent", FLAGS, session.options, session.given_flags)
     if session.options.reset:
         import asyncio
@@ -78,6 +84,7 @@ def run_agent_command(session: Session) -> int:
         # Only a warning: Orchestra 0.3.0 accepted any text here, and its command lines must keep working.
         session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
+    from orchestra_agent.agent import NamespacesAllowed
     from orchestra_agent.daemon.background_log import logging_in_background
     from orchestra_agent.main import run_agent
     from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
@@ -97,7 +104,11 @@ def run_agent_command(session: Session) -> int:
                 await run_agent(config.live.value, stop, config.live, [reloader])
         return 0
 
-    return run_until_stopped(main, with_parent=options.with_parent)
+    try:
+        return run_until_stopped(main, with_parent=options.with_parent)
+    except NamespacesAllowed:
+        session.warn("the machine allows namespaces now: starting the agent again")
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
 
 
 def _node_name(options: Any) -> str:

@@ -28,6 +28,7 @@ from orchestra.hosts.doctor.local_machine import (
     apply_fix,
     local_facts,
     local_purpose,
+    namespace_findings,
     rootless_findings,
     route_findings,
 )
@@ -78,7 +79,10 @@ def _machine_findings(
 def _machine_checks(
     facts: MachineFacts, purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
 ) -> dict[str, Callable[[], Iterable[Finding]]]:
+    from orchestra_agent.node.namespace_denial import try_namespaces
+
     checks = host_checks(facts, purpose)
+    checks["namespaces"] = lambda: namespace_findings(purpose, try_namespaces)
     checks["rootless agents"] = lambda: rootless_findings(purpose)
     checks["the ingress proxy"] = lambda: route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
@@ -145,9 +149,8 @@ def _section_lines(title: str, findings: list[Finding], offers_fix: bool) -> lis
     for each in findings:
         lines.append(f"  {'FATAL  ' if each.is_fatal else 'warning'}  {each.problem}")
         lines += (f"             {line}" for line in each.details)
-        lines.append(
-            f"           Remedy: {each.remedy}{' (or use --fix)' if each.fix and offers_fix else ''}"
-        )
+        offer = " (or use --fix)" if each.fix and offers_fix and "--fix" not in each.remedy else ""
+        lines.append(f"           Remedy: {each.remedy}{offer}")
     return lines
 
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from orchestra.hosts.doctor.clocks import own_clock_findings
 from orchestra.hosts.doctor.facts import DiskFacts, MachineFacts
+from orchestra.hosts.doctor.file_systems import file_system_findings
 from orchestra.hosts.doctor.firewalls import accept_pods_commands
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -60,6 +61,7 @@ def host_checks(facts: MachineFacts, purpose: MachinePurpose) -> dict[str, Calla
     }
     if AGENT in purpose.roles:
         checks["the architecture"] = lambda: _architecture_findings(facts)
+        checks["the file system"] = lambda: file_system_findings(facts, purpose.data_dir(AGENT))
         checks["the control groups"] = lambda: _cgroup_findings(facts)
     if purpose.has_pod_network:
         checks["the network tools"] = lambda: _network_tool_findings(facts)

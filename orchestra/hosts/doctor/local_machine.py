@@ -4,18 +4,19 @@ This module does the checks' I/O: it runs the script that collects the facts, lo
 runs fixes.
 """
 
+import contextlib
 import os
 import re
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 import yaml
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system import rootless
+from orchestra.base.system import namespace_rules, rootless
 from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
@@ -27,7 +28,7 @@ from orchestra.objects.findings.finding import Finding
 # Matches the command line `orchestra ROLE`, also when it is run as a Python script or module.
 _ROLE: Final = re.compile(r"(?:^|[/\0])orchestra(?:\.[\w.]+)?\0(master|agent)\0")
 # Matches the flags that affect the checks. In /proc/PID/cmdline, NUL bytes separate the arguments.
-_FLAG: Final = re.compile(r"\0--(data-dir|network|proxy-ports)[=\0]([^\0]*)")
+_FLAG: Final = re.compile(r"\0--(data-dir|images|network|proxy-ports|runtime)[=\0]([^\0]*)")
 
 
 def _sh(script: str, *args: str, seconds: int) -> str:
@@ -72,9 +73,6 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
         # Both remedies are to install packages, and the command in `why_no_ids` installs all of them.
         why_no_network = ""
     for why, consequence in (
-        # Without user namespaces, the agent cannot mount an image, and runs the container's command directly
-        # from the machine's file system.
-        (rootless.why_no_namespaces(), "images are ignored"),
         # Without subordinate ids, a container has only one uid, and cannot switch to another.
         (why_no_ids, "images cannot change their user"),
         (why_no_network if purpose.has_pod_network else "", "pods get no addresses of their own"),
@@ -83,6 +81,43 @@ def rootless_findings(purpose: MachinePurpose) -> list[Finding]:
         if why:
             findings.append(Finding(f"{problem}, so without root {consequence}", remedy, is_fatal=False))
     return findings
+
+
+def namespace_findings(purpose: MachinePurpose, try_namespaces: Callable[[], str]) -> Iterator[Finding]:
+    """Yields a finding if an agent of the current user, or of the user of sudo, is denied namespaces.
+
+    `try_namespaces` returns the error with which the current user fails to create them, or "".
+    """
+    ignores_images = purpose.flag(AGENT, "runtime") == "host" or purpose.flag(AGENT, "images") == "ignore"
+    if AGENT not in purpose.roles or ignores_images:
+        return
+    # An installed agent runs as root, so ordinary users matter there only if they run agents too.
+    is_installed = os.path.isdir(ServiceLayout(AGENT).config.parent)
+    sudo_uid = os.environ.get("SUDO_UID", "")
+    uid = os.geteuid() or (int(sudo_uid) if sudo_uid.isdecimal() else 0)
+    is_user_relevant = uid != 0 and (not is_installed or _runs_agent(uid))
+    program = namespace_rules.own_program()
+    error = try_namespaces() if os.geteuid() == 0 or is_user_relevant else ""
+    rules = namespace_rules.read_rules(uid)
+    if error:
+        denial = namespace_rules.explain_denial(namespace_rules.read_rules(os.geteuid()), error, program)
+        problem = f"{denial.cause}, so containers with an image do not start"
+    elif os.geteuid() == 0 and is_user_relevant and namespace_rules.lacks_profile(rules):
+        denial = namespace_rules.apparmor_denial(uid, program)
+        problem = f"{denial.cause}, so without root containers with an image do not start"
+    else:
+        return
+    yield Finding(problem, denial.remedy, is_fatal=False, fix=denial.fix)
+
+
+def _runs_agent(uid: int) -> bool:
+    for process in Path("/proc").glob("[0-9]*"):
+        # The process may have exited.
+        with contextlib.suppress(OSError):
+            role = _ROLE.search((process / "cmdline").read_text(errors="replace"))
+            if role and role[1] == AGENT and process.stat().st_uid == uid:
+                return True
+    return False
 
 
 def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: bool) -> list[Finding]:

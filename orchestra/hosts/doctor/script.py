@@ -120,6 +120,7 @@ sed -n 's/^ID\(_LIKE\)*=/distribution /p' /etc/os-release | tr -d "\"'"
 say written "$(date -r /etc/passwd +%s)"
 [ -d /run/systemd/system ] && timeout 10 timedatectl show | each time
 
+each zfs </sys/module/zfs/version
 # The file system of each folder, or of its nearest parent that exists.
 for folder; do
     [ -d "$folder/mesh" ] && say mesh "$folder"

@@ -15,7 +15,13 @@ from typing import TYPE_CHECKING, Final
 from orchestra.base.system import rootless
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.objects.kinds import NODE
-from orchestra.objects.pods.isolation import IDS_LABEL, USER_LABEL
+from orchestra.objects.pods.isolation import (
+    IDS_LABEL,
+    NAMESPACES_DENIED,
+    NO_IMAGES_LABEL,
+    PODS_ISOLATED,
+    USER_LABEL,
+)
 from orchestra.objects.pods.network import NO_RANGE, NOT_ROOT, POD_NETWORK, nodes_sharing_ports
 from orchestra.pb import core
 
@@ -26,7 +32,7 @@ if TYPE_CHECKING:
 _NETWORK_SETUP_SECONDS: Final = 10.0
 # What it means for applications if one of these node conditions is not True. "" if its message says enough.
 _CONSEQUENCES: Final = {
-    "PodsIsolated": (
+    PODS_ISOLATED: (
         "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
         "this user"
     ),
@@ -38,6 +44,11 @@ _CONSEQUENCES: Final = {
 _SINGLE_USER_WARNING: Final = (
     "containers have only one user, so most public images, such as nginx and redis, fail.\n"
     "  The cause is that {}."
+)
+_NO_IMAGES_WARNING: Final = (
+    "containers with an image will not start, because {}.\n"
+    "  Pushed folders and pods without an image run, but their volumes are not mounted, and they can change "
+    "all files of this user. --runtime=host runs every container that way."
 )
 _INSTALL_NFT_HINT: Final = "`orchestra up --fix` installs nft"
 
@@ -53,7 +64,14 @@ def limitation_warnings(nodes: Iterable[core.Node], why_no_ids: str = "") -> lis
 def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
     # A rootless node has the label USER_LABEL, and also IDS_LABEL if it can use subordinate ids.
     is_rootless = USER_LABEL in node.metadata.labels
-    if is_rootless and IDS_LABEL not in node.metadata.labels:
+    denial = next((each.message for each in node.status.conditions if each.reason == NAMESPACES_DENIED), "")
+    if denial and NO_IMAGES_LABEL in node.metadata.labels:
+        # What else the node lacks mostly follows from this, and would hide the one thing to do.
+        yield _NO_IMAGES_WARNING.format(denial)
+        if is_rootless and why_no_ids:
+            yield _SINGLE_USER_WARNING.format(why_no_ids)
+        return
+    if is_rootless and IDS_LABEL not in node.metadata.labels and not denial:
         yield _SINGLE_USER_WARNING.format(
             why_no_ids or "the agents are not root, and cannot use the ids of /etc/subuid"
         )
@@ -110,9 +128,7 @@ async def find_node_limitations(client: "Client", data_dir: Path | None = None) 
         await watch_objects_until(
             client, NODE, namespace="", enough=have_tried, seconds=_NETWORK_SETUP_SECONDS
         )
-    # Without user namespaces, subordinate ids cannot be used either.
-    why_no_ids = rootless.why_no_ids() or rootless.why_no_namespaces()
-    return limitation_warnings((await client.list(NODE)).items, why_no_ids)
+    return limitation_warnings((await client.list(NODE)).items, rootless.why_no_ids())
 
 
 async def find_shared_ports(client: "Client", node_names: Collection[str]) -> str:

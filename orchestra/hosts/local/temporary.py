@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 from orchestra.base.system import rootless
+from orchestra.base.system.namespace_rules import launcher_words
 from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 
@@ -26,7 +27,7 @@ def remove_temporary(data_dir: Path, keeps_volumes: bool) -> str:
     has_subordinate_ids = os.geteuid() != 0 and not rootless.why_no_ids()
     if has_subordinate_ids:
         # This takes a separate process, because a process cannot leave a user namespace again.
-        command = [sys.executable, "-P", "-m", __name__, str(data_dir)]
+        command = [*launcher_words(), sys.executable, "-P", "-m", __name__, str(data_dir)]
         if keeps_volumes:
             command.append("keep")
         subprocess.run(command, stdin=subprocess.DEVNULL, start_new_session=True, check=False)

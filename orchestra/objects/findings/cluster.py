@@ -14,6 +14,7 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
+from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL
 from orchestra.objects.pods.path_faults import PathFaultType, faults_in
 from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
@@ -40,7 +41,7 @@ _CONDITIONS: Final = {
     # enforced, and whether containers run in Linux namespaces.
     ("PodNetwork", "False"): ("the pod network does not work", _RUN_DOCTOR_THERE),
     ("LimitsEnforced", "False"): ("limits do not hold", _RUN_DOCTOR_THERE),
-    ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root"),
+    ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root, without --runtime=host"),
     (ACTORS_CRASHING, "True"): (
         "an actor of the agent keeps crashing",
         "see `orchestra actors node/NAME`, and read that agent's log",
@@ -98,6 +99,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     if cordoned := [node.metadata.name for node in nodes if node.spec.unschedulable]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False, is_quiet=True)
+    yield from _no_images_findings(ready)
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
@@ -165,6 +167,18 @@ def _nodes_are(names: Sequence[str]) -> str:
     return f"nodes {abbreviate_names(names)} are" if len(names) > 1 else f"node {names[0]} is"
 
 
+def _no_images_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    names_by_denial: defaultdict[str, list[str]] = defaultdict(list)
+    for node in nodes:
+        for each in node.status.conditions:
+            if each.reason == NAMESPACES_DENIED and NO_IMAGES_LABEL in node.metadata.labels:
+                names_by_denial[each.message].append(node.metadata.name)
+    for denial, names in names_by_denial.items():
+        cause, _, remedy = denial.partition(": ")
+        problem = f"containers with an image do not start on {abbreviate_names(names)}: {cause}"
+        yield Finding(problem, remedy, is_fatal=False, id=f"node/{names[0]}/no-images")
+
+
 def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     # Maps a condition's type and status to its message on each affected node, by node name.
     messages: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
@@ -175,6 +189,8 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # `path_findings` reports faults of the network between nodes, unless another version of the agent
             # words them differently.
             if each.reason in PathFaultType.__members__ and any(faults_in(each.message)):
+                continue
+            if each.reason == NAMESPACES_DENIED and NO_IMAGES_LABEL in node.metadata.labels:
                 continue
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):

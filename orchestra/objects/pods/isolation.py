@@ -17,6 +17,12 @@ from orchestra.pb import core
 RUNTIME_LABEL = "orchestra.dev/runtime"
 # The value of RUNTIME_LABEL for the runtime that isolates containers in Linux namespaces.
 NAMESPACES = "namespaces"
+# Set on a node that was denied namespaces, where containers with an image other than a pushed folder wait.
+NO_IMAGES_LABEL = "orchestra.dev/no-images"
+# The Node condition that is true if containers run in namespaces.
+PODS_ISOLATED = "PodsIsolated"
+# Its reason on a node with NO_IMAGES_LABEL. The message then has the form "CAUSE: REMEDY".
+NAMESPACES_DENIED = "NamespacesDenied"
 # Set on nodes whose agent does not run as root. The value is its user ID, which pods may use as runAsUser.
 USER_LABEL = "orchestra.dev/user"
 # Set on a node with USER_LABEL if that user has subordinate IDs (/etc/subuid). Containers can then run as any

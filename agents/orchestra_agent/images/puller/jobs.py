@@ -50,7 +50,7 @@ from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci import labels
-from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.errors import STORAGE_FAILURE, FormatError
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
 from orchestra_agent.images.contract import ImageFailure
@@ -64,7 +64,8 @@ from orchestra_agent.images.puller_process import LINE_BYTES_MAX, PullerMessage
 from orchestra_agent.node.program_platform import own_target
 from orchestra_agent.node.tree_removal import remove_tree
 
-# If an image has too many layers to mount, its lowest layers are flattened into this subfolder of its record.
+# An image's lowest layers are flattened into this subfolder of its record, if it has too many layers to
+# mount, or layers with stand-ins for whiteouts.
 _LOWEST_LAYERS_FOLDER: Final = "lowest"
 _PROGRESS_INTERVAL_S: Final = 0.25
 _RESOLVE_TIMEOUT_S: Final = 120
@@ -125,8 +126,12 @@ class JobRunner:
             _reply(job, error=str(error)[:2000])
         except OSError as error:
             is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-            why = f"{error.strerror}; `orchestra image prune` removes unused images" if is_full else error
-            _reply(job, error=f"cannot store the image in {self._layout.root}: {why}", is_full=is_full)
+            why = str(error)
+            if is_full:
+                why = f"{error.strerror}; `orchestra image prune` removes unused images"
+            elif error.errno in (errno.EPERM, errno.EOPNOTSUPP):
+                why += "; put the agent's --data-dir on ext4, XFS or Btrfs, which can hold every kind of file"
+            _reply(job, error=f"{STORAGE_FAILURE} {self._layout.root}: {why}", is_full=is_full)
         except Exception as error:  # noqa: BLE001 - The agent waits for an answer.
             traceback.print_exc()
             _reply(job, error=f"pulling has failed unexpectedly, see the agent's log: {error!r:.300}")
@@ -217,8 +222,10 @@ class JobRunner:
         stack = [stacks.read_layer(self._layout.layers / layer.key) for layer in plan.layers]
         layers = [layer.files for layer in stack]
         record = self._layout.records / plan.key
+        flattened_count = max((at for at, layer in enumerate(stack, 1) if layer.has_stand_ins), default=0)
         if len(layers) > MOUNTED_LAYERS_MAX:
-            flattened_count = len(layers) - MOUNTED_LAYERS_MAX + 1
+            flattened_count = max(flattened_count, len(layers) - MOUNTED_LAYERS_MAX + 1)
+        if flattened_count:
             stacks.flatten(
                 list(map(str, layers[:flattened_count])),
                 top_layer.with_name(_LOWEST_LAYERS_FOLDER),

@@ -27,6 +27,8 @@ class UnpackedLayer(NamedTuple):
     implied: frozenset[str]
     # The directories that directly contain a whiteout.
     with_whiteouts: frozenset[str]
+    # Whether the layer has stand-ins, as overlay.py describes them.
+    has_stand_ins: bool
 
 
 def read_layer(folder: Path) -> UnpackedLayer:
@@ -35,8 +37,13 @@ def read_layer(folder: Path) -> UnpackedLayer:
     Metadata that Orchestra 0.4.0 wrote may lack "implied" and "with_whiteouts". They are then read as empty.
     """
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
-    directories = (frozenset(metadata.get(key, ())) for key in ("implied", "with_whiteouts"))
-    return UnpackedLayer(folder / FILES_FOLDER, metadata["size_bytes"], *directories)
+    return UnpackedLayer(
+        folder / FILES_FOLDER,
+        metadata["size_bytes"],
+        implied=frozenset(metadata.get("implied", ())),
+        with_whiteouts=frozenset(metadata.get("with_whiteouts", ())),
+        has_stand_ins=metadata.get("has_stand_ins", False),
+    )
 
 
 class _LayerEntry(NamedTuple):

@@ -64,6 +64,8 @@ class LayerTree:
         self._directories = {b"": _IMPLIED}
         # The directories that directly contain a whiteout.
         self._with_whiteouts: set[bytes] = set()
+        # Whether the layer has stand-ins, as overlay.py describes them.
+        self.has_stand_ins = False
         # The devices that this process is not permitted to create. Hard links to them are skipped too.
         self._skipped_devices: set[bytes] = set()
         # The estimated size of `_directories` and `_skipped_devices`.
@@ -72,7 +74,7 @@ class LayerTree:
     def add(self, entry: TarEntry, contents: Contents) -> None:
         """Writes one entry of the archive into the tree.
 
-        Raises: LayerRejected, OSError, ImageFailure.
+        Raises: LayerRejected, OSError.
         """
         try:
             try:
@@ -114,7 +116,7 @@ class LayerTree:
         if name == _OPAQUE:
             # overlayfs ignores the opaque attribute on a layer's root.
             if parent:
-                overlay.make_opaque(self._root + parent)
+                self.has_stand_ins |= not overlay.make_opaque(self._root + parent)
         elif name.startswith(_WHITEOUT):
             self._white_out(parent, name.removeprefix(_WHITEOUT), is_direct=path == archive_path)
         else:
@@ -157,7 +159,7 @@ class LayerTree:
             # The directory replaces this layer's whiteout, and must still hide the lower layers' contents.
             os.unlink(absolute_path)
             self._make_directory(path)
-            overlay.make_opaque(absolute_path)
+            self.has_stand_ins |= not overlay.make_opaque(absolute_path)
         # This clears an inherited set-gid bit, so that the directory's children do not inherit it.
         os.chmod(absolute_path, _IMPLIED.mode)
 
@@ -189,13 +191,13 @@ class LayerTree:
             raise LayerRejected("the whiteout names no file")
         path = os.path.join(parent, name)
         if not os.path.lexists(self._root + path):
-            overlay.make_whiteout(self._root + path)
+            self.has_stand_ins |= not overlay.make_whiteout(self._root + path)
             self._with_whiteouts.add(parent)
         # A directory that the layer has both created and whited out becomes opaque, unless the path leads
         # through a link. Say that the layer replaces the directory `a` with a link to `b`. A whiteout
         # `a/.wh.x` is then meant for the old `a/x`, and must not affect `b/x`.
         elif is_direct and path in self._directories:
-            overlay.make_opaque(self._root + path)
+            self.has_stand_ins |= not overlay.make_opaque(self._root + path)
 
     def _create(self, path: bytes, entry: TarEntry, contents: Contents) -> None:
         """Creates an entry. If the path exists, raises FileExistsError before reading any contents."""

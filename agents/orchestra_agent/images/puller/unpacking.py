@@ -42,7 +42,7 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     The folder may be used only if this returns. `thresholds` is the pair (free bytes, free inodes) below
     which the node evicts pods, or empty for the default pair.
 
-    Raises: LayerRejected, OSError, ImageFailure.
+    Raises: LayerRejected, OSError.
     """
     blob = _StreamDigester(layer.blob.digest)
     archive = _StreamDigester(layer.diff_id)
@@ -83,4 +83,5 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     with (folder / METADATA_FILE).open("w") as file:
         # Only release 0.4.0 of the agent reads `is_opaque`. It requires the key, so the key is written in
         # case the node is downgraded.
-        json.dump({"size_bytes": disk_bytes, "is_opaque": False, **tree.finish()}, file)
+        metadata = {"size_bytes": disk_bytes, "is_opaque": False, "has_stand_ins": tree.has_stand_ins}
+        json.dump({**metadata, **tree.finish()}, file)

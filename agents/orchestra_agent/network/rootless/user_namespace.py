@@ -98,7 +98,7 @@ def create() -> int:
         _expect_ok(from_child)
         return os.open(f"/proc/{pid}/ns/user", os.O_RDONLY)
     except (UserNamespaceUnavailable, OSError) as error:
-        raise UserNamespaceUnavailable(rootless.why_no_namespaces() or str(error)) from None
+        raise UserNamespaceUnavailable(str(error)) from None
     finally:
         os.close(from_child)
         os.close(to_child)

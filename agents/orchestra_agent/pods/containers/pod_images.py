@@ -3,7 +3,8 @@
 Each use of an image registers a name, the "holder", with the node's image store, which never garbage-collects
 an image that has a holder. This module also restarts a container whose image has changed in the manifest.
 
-A node without Linux namespaces cannot use ordinary images, only pushed folders.
+A node without Linux namespaces cannot use ordinary images, only pushed folders. A command that was written
+for an image can destroy the node's files, so it runs without its image only if the agent's flags say so.
 """
 
 import asyncio
@@ -112,7 +113,10 @@ class PodImages:
                 and not self._context.settings.ignores_images
                 and not has_registry_host(container.image)
             )
-            wanted = {"": wanted[""]} if may_be_pushed else {}
+            usable = {"": wanted[""]} if may_be_pushed else {}
+            if wanted != usable:
+                self._check_may_ignore_image()
+            wanted = usable
         if not wanted or self._context.images is None:
             return ContainerImages()
         pull = asyncio.create_task(self._fetch(self._context.images, pod, container, run, wanted))
@@ -149,7 +153,10 @@ class PodImages:
                     reference, policy, self._pull_secrets(pod), holder, report.progress
                 )
             except ImageFailure as error:
-                if self._context.why_no_images and _may_run_without_image(container, error):
+                if isinstance(error, NotAPushedFolder) and not error.masters_error:
+                    self._check_may_ignore_image()
+                ignores_image = self._context.why_no_images and not self._context.refuses_fallback
+                if ignores_image and _may_run_without_image(container, error):
                     return ContainerImages()
                 container_state = self._state.container(container.name)
                 has_failed_before = container_state is not None and container_state.pull_backoff_ns
@@ -165,6 +172,7 @@ class PodImages:
             if self._context.why_no_images and not is_pushed_folder(fetched[volume]):
                 # This ordinary image is left in the store from a time when the node could use it.
                 images.release(holder)
+                self._check_may_ignore_image()
                 return ContainerImages()
             report.record_success(fetched[volume])
         image_ids = tuple((volume, image.id) for volume, image in fetched.items())
@@ -178,6 +186,15 @@ class PodImages:
         return ContainerImages(
             own_image, own_image.layers if is_stacked else (await images.flatten(own_image),), volumes
         )
+
+    def _check_may_ignore_image(self) -> None:
+        """Raises ImageFailure unless the user has chosen that containers run without their images."""
+        if self._context.refuses_fallback:
+            raise ImageFailure(
+                f"this node cannot run images, because {self._context.namespace_denial}. To run the command "
+                "on the machine's own files instead, start the node with --runtime=host",
+                events.CONFIG_ERROR,
+            )
 
     async def with_health_check(
         self, pod: core.Pod, container: core.Container, images: ContainerImages
@@ -252,7 +269,7 @@ class PodImages:
 
 
 def _may_run_without_image(container: core.Container, error: ImageFailure) -> bool:
-    """Whether a node without namespaces should start a container without the image that it failed to get.
+    """Whether a node with --runtime=host should start a container without the image that it failed to get.
 
     - After NotAPushedFolder without `masters_error` (the image is known not to be a pushed folder): yes.
     - After NotAPushedFolder with `masters_error` (asking the masters has failed, so it may be one): only if

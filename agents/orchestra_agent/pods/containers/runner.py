@@ -106,6 +106,8 @@ class ContainerRunner:
         self._hooks: dict[str, asyncio.Task[str]] = {}
         # The results of each container's probes in all its runs, by the container's name.
         self.probe_counts: dict[str, ProbeCounts] = {}
+        # The mountPaths that `_check_unmounted_volumes` has passed. Files that appear there are the pod's.
+        self._passed_mount_paths: set[str] = set()
 
     def name(self, container: str, run: int) -> str:
         """Returns the name under which the container runtime knows a run."""
@@ -261,6 +263,8 @@ class ContainerRunner:
         spec = with_apparmor_profile(
             spec, self.pod, container, context.runtime.isolation, context.runtime.unsupported
         )
+        if context.namespace_denial and container.volumeMounts:
+            await self._check_unmounted_volumes(container, spec, instruction.run)
         if images.image is not None and spec.root.base != "image":
             from orchestra_agent.pods.containers import pushed_folders
 
@@ -281,6 +285,30 @@ class ContainerRunner:
         image_volumes = images.image.config.volumes if images.image and spec.root.base == "image" else ()
         self._record_warnings(spec, port_warning, instruction.container, image_volumes)
         return spec
+
+    async def _check_unmounted_volumes(
+        self, container: core.Container, spec: ContainerSpec, run: int
+    ) -> None:
+        """Warns of each volume that is not at its mountPath. Raises: VolumeFailure, OSError."""
+        from orchestra_agent.pods.containers.unmounted_volumes import (
+            refuse_endangered_files,
+            unmounted_volumes,
+        )
+
+        denial = self._context.namespace_denial
+        mounts = await self._blocking.run(
+            partial(unmounted_volumes, self.pod, container, spec, self._directory)
+        )
+        if self._context.refuses_fallback and run == 1:
+            unchecked = [mount for mount in mounts if mount.target not in self._passed_mount_paths]
+            await self._blocking.run(partial(refuse_endangered_files, unchecked, denial))
+        for mount in mounts:
+            self._passed_mount_paths.add(mount.target)
+            message = (
+                f"no volume is mounted at {mount.target}, and the program has to take its path from the "
+                f"variable VOLUME_<NAME>, because {denial}"
+            )
+            self._record(container.name, "Warning", "VolumeNotMounted", message)
 
     def _variable_sources(self, *, is_docker: bool) -> VariableSources:
         context = self._context

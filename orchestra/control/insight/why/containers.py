@@ -11,6 +11,7 @@ from typing import Final
 from orchestra.control.insight.formatting import command, sentence
 from orchestra.control.insight.refs import ObjectName
 from orchestra.control.scheduling.advice.formatting import amount_text, count_text
+from orchestra.images.oci.errors import STORAGE_FAILURE
 from orchestra.objects.pods.network import long_running_ports, nodes_sharing_ports
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
@@ -104,9 +105,12 @@ def _explain(
             (each.text for each in events if each.reason == "Failed" and spec.image in each.text), ""
         )
         step.text = f"Its image {spec.image} cannot be fetched. {sentence(failure or waiting.message)}"
-        _advise_change(
-            step, application, "Check the image's name and tag.", "set image", f"{spec.name}=IMAGE"
-        )
+        if STORAGE_FAILURE in step.text:
+            step.advice.add(text=f"Run `orchestra doctor` on node {pod.spec.nodeName} to check its disk.")
+        else:
+            _advise_change(
+                step, application, "Check the image's name and tag.", "set image", f"{spec.name}=IMAGE"
+            )
     elif waiting.reason not in (*_STARTING, "CrashLoopBackOff"):
         step.text = f"It cannot be started. {sentence(waiting.message or waiting.reason)}"
     elif state.HasField("running") and not status.ready and (probe_failure or not status.restartCount):

@@ -1,13 +1,16 @@
-"""A filter plugin of the scheduler for the isolation that a pod's security context requires.
+"""The scheduler's plugins for the isolation that a pod's security context and images require.
 
 Unlike in Kubernetes, not every node can run every pod: some nodes run containers without Linux namespaces,
 and a node's agent may run without root. Agents publish their abilities as node labels.
 """
 
+from orchestra.control.scheduling.model.node_sets import NodesByValue
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.control.scheduling.plugins.contract import MAX_SCORE, Candidates
 from orchestra.objects.pods.isolation import (
     IDS_LABEL,
+    NO_IMAGES_LABEL,
     RUNTIME_LABEL,
     USER_LABEL,
     USER_NAMESPACE_REQUIREMENT,
@@ -40,3 +43,18 @@ class NodeIsolation:
         ):
             missing = USER_NAMESPACE_REQUIREMENT
         return f"node(s) couldn't provide {missing}" if missing else None
+
+
+class ImageSupport:
+    """Prefers the nodes that can run images.
+
+    It is no filter, because an image may be a pushed folder, which runs on every node.
+    """
+
+    name = "ImageSupport"
+
+    def score(self, candidates: Candidates) -> NodesByValue:
+        view, shape, nodes, _find_node = candidates
+        unable = view.node_index.with_label(NO_IMAGES_LABEL) if shape.images else 0
+        able = nodes & ~unable
+        return {MAX_SCORE: able} if unable and able else {}

@@ -13,7 +13,7 @@ from orchestra.control.scheduling.plugins.contract import (
 )
 from orchestra.control.scheduling.plugins.failures import RecentFailures
 from orchestra.control.scheduling.plugins.images import ImageLocality
-from orchestra.control.scheduling.plugins.isolation import NodeIsolation
+from orchestra.control.scheduling.plugins.isolation import ImageSupport, NodeIsolation
 from orchestra.control.scheduling.plugins.network import MachineNetwork, NodePodNetwork, NodePolicies
 from orchestra.control.scheduling.plugins.pod_affinity import InterPodAffinity
 from orchestra.control.scheduling.plugins.ports import NodePorts
@@ -37,7 +37,9 @@ INTER_POD_FILTERS: tuple[InterPodFilter, ...] = (PodTopologySpread(), InterPodAf
 # (plugin, weight). A plugin that kube-scheduler also has gets the same weight as there. Keep them sorted by
 # descending weight, so that the scheduler can rule out low-scoring nodes early.
 SCORES: tuple[tuple[ScorePlugin, int], ...] = (
-    # Its weight exceeds the sum of all others, so a node with a recent failure is the last resort.
+    # The first two weights each exceed the sum of all later ones, so the nodes that they score low are the
+    # last resort.
+    (ImageSupport(), 32),
     (RecentFailures(), 16),
     (TaintToleration(), 3),
     (NodeAffinity(), 2),

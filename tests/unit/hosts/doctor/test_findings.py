@@ -31,6 +31,10 @@ def read(lines: str = "", clock: int = 0, asked: float = 0, answered: float = 0)
     return parse_facts(f"Welcome!\nclock {clock}\n{healthy}\n{lines}\nend yes", asked, answered)
 
 
+def agent_disk(options: str) -> str:
+    return f"disk 4096 999999 999999 0 0 {options} / {NODE.data_dir(AGENT)}"
+
+
 def peer(number: int, purpose: MachinePurpose = BOTH, **facts) -> ExaminedHost:
     return ExaminedHost(f"pi{number}", f"10.0.0.{number}", MachineFacts(**facts), purpose)
 
@@ -77,6 +81,14 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
         ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
         ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
+        (agent_disk("overlay,rw"), NODE, "is on overlay, so what containers write"),
+        (agent_disk("overlay,rw"), MachinePurpose(frozenset([MASTER])), ""),
+        (agent_disk("nfs4,rw"), NODE, "is kept in memory"),
+        (agent_disk("vfat,rw"), NODE, "is on vfat, which cannot hold"),
+        (agent_disk("zfs,rw") + "\nzfs 2.1.11-1", NODE, "OpenZFS 2.2"),
+        (agent_disk("zfs,rw") + "\nzfs 2.2.2-0ubuntu9", NODE, ""),
+        (agent_disk("ext4,rw,noexec"), NODE, "remount,exec /`"),
+        (agent_disk("ext4,rw,nodev"), NODE, ""),
         ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, ""),
     ],
 )

@@ -244,6 +244,18 @@ def test_a_pod_with_its_own_users_waits_for_a_node_that_says_it_can() -> None:
     assert cycle.choose(shape_of(made)).node == "new"
 
 
+def test_a_node_that_cannot_run_images_is_the_last_resort_of_a_pod_with_one() -> None:
+    denied = node("denied", labels={"orchestra.dev/no-images": "true"})
+    shunned = node("shunned", taints=(("slow", "", "PreferNoSchedule"),))
+    with_image, without = pod(), pod()
+    with_image.spec.containers.add(name="web", image="nginx")
+    _, cycle = cluster(denied, shunned)
+    assert cycle.choose(shape_of(with_image)).node == "shunned"
+    assert cycle.choose(shape_of(without)).node == "denied"
+    _, cycle = cluster(denied)
+    assert cycle.choose(shape_of(with_image)).node == "denied"
+
+
 def test_a_confined_pod_waits_for_a_node_that_can_isolate_it() -> None:
     made, shared = pod(), node("shared")
     made.metadata.annotations["orchestra.dev/pod-security"] = "baseline"
