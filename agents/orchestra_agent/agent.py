@@ -183,15 +183,20 @@ class Agent:
         from orchestra_agent.node.namespace_denial import NamespaceDenial
 
         self._denial = await asyncio.to_thread(NamespaceDenial, is_spawner_new=is_spawner_new)
-        self.parts.context.namespace_denial = self.parts.status.namespace_denial = self._denial.message
+        self._publish_denial(self._denial.message)
         log.warning("this node has no namespaces", why=self._denial.message)
+
+    def _publish_denial(self, message: str) -> None:
+        parts = self.parts
+        parts.context.namespace_denial = parts.status.namespace_denial = message
+        parts.images.namespace_denial = message
 
     async def _wait_for_namespaces(self, denial: "NamespaceDenial") -> None:
         """Raises NamespacesAllowed once the machine is fixed and no container runs."""
         parts = self.parts
 
         def report() -> None:
-            parts.context.namespace_denial = parts.status.namespace_denial = denial.message
+            self._publish_denial(denial.message)
             # The condition PodsIsolated is sent only at the start of a session.
             parts.session.replace_stream()
 

@@ -76,6 +76,7 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
             assert "VolumeNotMounted" in user.type("describe pod harmless")
             for command in ("why pod/image", "doctor", "describe node n1"):
                 assert REMEDY in user.type(command)
+            assert REMEDY in user.type("image pull tools:1 --node=n1", code=1)
             user.type("delete pod short-name")
 
             limit_namespaces(15000)

@@ -17,7 +17,7 @@ INVALID_NAME: Final = "InvalidImageName"
 # For a node that runs containers as plain processes, without Linux namespaces.
 ONLY_PUSHED_FOLDERS_MESSAGE: Final = (
     "this node has no namespaces, so it runs only what `orchestra push` has stored without a base or a "
-    "Dockerfile (other images need an agent that is root, without --runtime=host)"
+    "Dockerfile (other images need namespaces, and an agent without --runtime=host)"
 )
 
 
@@ -37,11 +37,13 @@ class NotAPushedFolder(ImageFailure):
     """The node can run only pushed folders, since it has no Linux namespaces, and the image is not one.
 
     It is also raised if the request that asks the masters whether the image is a pushed folder fails.
-    `masters_error` is then the error of that request, and otherwise "".
+    `masters_error` is then the error of that request, and otherwise "". `denial` says why the machine denies
+    namespaces, if it does.
     """
 
-    def __init__(self, masters_error: str = "") -> None:
-        super().__init__(masters_error or ONLY_PUSHED_FOLDERS_MESSAGE)
+    def __init__(self, masters_error: str = "", denial: str = "") -> None:
+        why = f"this node cannot run images, because {denial}" if denial else ONLY_PUSHED_FOLDERS_MESSAGE
+        super().__init__(masters_error or why)
         self.masters_error = masters_error
 
 

@@ -85,6 +85,8 @@ class NodeImages:
         self.eviction: Mapping[EvictionSignal, str] = {}
         # Set on a node that cannot create Linux namespaces, and so can run no images but pushed folders.
         self.only_pushed_folders = False
+        # Why the machine denies them, with the remedy; "" if the node has chosen to do without them.
+        self.namespace_denial = ""
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
         self._records: dict[str, LocalImageRecord] = {}
@@ -375,7 +377,7 @@ class NodeImages:
             self._set_name(present, str(pull.reference), pull.number)
             return present
         if "id" not in found:
-            raise NotAPushedFolder(found.get("unanswered", ""))
+            raise NotAPushedFolder(found.get("unanswered", ""), self.namespace_denial)
         pull.parts += found["parts"]
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)

@@ -130,11 +130,11 @@ def labels(name: str, isolation: str, cgroup_version: int, user_labels: Mapping[
 def isolation_condition(isolation: str, now_ns: int, denial: str = "") -> core.NodeCondition:
     """Returns the Node condition PodsIsolated. `denial` says why the machine denies namespaces, if so."""
     if isolation == NAMESPACES:
-        reason, message = "NamespacesInUse", "containers have namespaces"
-    elif denial:
-        reason, message = NAMESPACES_DENIED, denial
+        reason = "NamespacesInUse"
+        message = "containers have namespaces"
     else:
-        reason, message = "NoNamespaces", "containers are process groups: the agent runs with --runtime=host"
+        reason = NAMESPACES_DENIED if denial else "NoNamespaces"
+        message = denial or "containers are process groups: the agent runs with --runtime=host"
     now = time_from_ns(now_ns)
     return core.NodeCondition(
         type=PODS_ISOLATED,
