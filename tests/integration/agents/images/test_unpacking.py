@@ -63,7 +63,7 @@ def test_sparse_files_of_gnu_tar_keep_their_holes(tmp_path, options):
 
 def test_a_layer_that_an_earlier_version_has_unpacked_is_read(tmp_path):
     (tmp_path / "facts.json").write_text('{"size_bytes": 1, "implied": ["", "a"], "is_opaque": false}')
-    assert stacks.read_layer(tmp_path) == (tmp_path / "fs", 1, {"", "a"}, set())
+    assert stacks.read_layer(tmp_path) == (tmp_path / "fs", 1, {"", "a"}, set(), False)
 
 
 @needs_root
@@ -156,10 +156,10 @@ def test_an_ordinary_user_unpacks_and_removes_read_only_directories():
 
 
 @needs_root
-def test_a_data_directory_on_overlayfs_is_explained(tmp_path):
+def test_on_overlayfs_a_socket_stands_in_for_a_whiteout(tmp_path):
     Path(tmp_path, "try.py").write_text(
         "import pathlib\nfrom tests.unit.agents.images.archives import *\n"
         "unpacked(pathlib.Path('m/l'), archive(entry('.wh.a')))"
     )
     mount = "mkdir l u w m; mount -t overlay -o lowerdir=l,upperdir=u,workdir=w none m"
-    assert "put --data-dir on ext4" in shell(f"{mount}; ! {sys.executable} try.py 2>&1", tmp_path)[-1]
+    assert shell(f"{mount}; {sys.executable} try.py; stat -c %F m/l/fs/a", tmp_path)[-1] == "socket"
