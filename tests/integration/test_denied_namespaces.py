@@ -70,9 +70,11 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
             create("short-name", tidy, cache, "tools:1")
             create("no-image", tidy, cache)
             create("harmless", f"echo ran >>{cache}/runs", tmp_path / "unused")
+            create("temporary", "true", Path("/tmp"))
             for name in ("image", "init", "short-name", "no-image"):
                 wait_for(name, REMEDY)
             wait_for("harmless", "Succeeded")
+            wait_for("temporary", "Succeeded")
             assert "VolumeNotMounted" in user.type("describe pod harmless")
             for command in ("why pod/image", "doctor", "describe node n1"):
                 assert REMEDY in user.type(command)

@@ -4,6 +4,7 @@ At a mountPath, the program then finds the machine's own files instead of its vo
 """
 
 import os
+import stat
 from collections.abc import Iterator
 
 from orchestra.pb import core
@@ -25,9 +26,10 @@ def unmounted_volumes(
 
 
 def refuse_endangered_files(mounts: list[VolumeMount], why_no_namespaces: str) -> None:
-    """Raises VolumeFailure if a program could take files of the machine for its volume's, and change them."""
+    """Raises VolumeFailure if a program could take the user's files for an emptyDir's, which it may clear."""
     for mount in mounts:
-        if not mount.read_only and any(os.access(path, os.W_OK) for path in _occupied_paths(mount.target)):
+        is_scratch = mount.kind in ("disk", "memory") and not mount.read_only
+        if is_scratch and any(os.access(path, os.W_OK) for path in _occupied_paths(mount.target)):
             raise VolumeFailure(
                 f"this node cannot mount a volume at {mount.target}, so the program would change the "
                 f"machine's own files there. Choose an unused mountPath, or accept that with --runtime=host. "
@@ -36,10 +38,10 @@ def refuse_endangered_files(mounts: list[VolumeMount], why_no_namespaces: str) -
 
 
 def _occupied_paths(target: str) -> Iterator[str]:
-    """Yields a file, or a directory that is not empty with its entries."""
+    """Yields a file, or a directory that is not empty with its entries. One like /tmp does not count."""
     if os.path.isfile(target):
         yield target
-    elif os.path.isdir(target) and os.access(target, os.R_OK):
+    elif os.path.isdir(target) and os.access(target, os.R_OK) and not os.stat(target).st_mode & stat.S_ISVTX:
         names = os.listdir(target)
         if names:
             yield target
