@@ -1,7 +1,7 @@
 """Finds the HAProxy program with which a node serves routes.
 
-It is either installed on the system, or bundled by Orchestra: `orchestra fleet` copies one to each host, and
-`orchestra up` downloads one.
+It is either installed on the system, or bundled by Orchestra: `orchestra install` and `orchestra fleet` copy
+one to each node, and `orchestra up` downloads one if the system has none.
 
 The agent runs the program in a pod without an image. That pod sees the node's system folders, such as /usr.
 """
@@ -16,7 +16,10 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import cache_folder
 
-VERSION_MIN: Final = (2, 4)
+# The versions with which tests/integration/haproxy has passed, oldest first. docs/development/testing.md says
+# how to try another one.
+TESTED_VERSIONS: Final = ((2, 4), (2, 6), (2, 8), (3, 0), (3, 2), (3, 4))
+VERSION_MIN: Final = TESTED_VERSIONS[0]
 # A bundled HAProxy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where BUNDLE_LINK is a symbolic link to
 # the current bundle, and FOLDER is FLEET_FOLDER or `download_folder()`.
 BUNDLE_LINK: Final = "haproxy"
@@ -47,6 +50,10 @@ class HAProxyProgram:
     # It is "" for a program in one of SYSTEM_FOLDERS, which needs no extra mount.
     folder: str = ""
 
+    @property
+    def is_tested(self) -> bool:
+        return self.version in TESTED_VERSIONS
+
 
 class NoHAProxy(OrchestraError):
     """This machine has no usable HAProxy. The message has the reason, and a remedy for the user."""
@@ -63,6 +70,10 @@ def parse_version(report: str) -> tuple[int, int] | None:
     return (int(found[1]), int(found[2])) if found else None
 
 
+def format_version(version: tuple[int, int]) -> str:
+    return f"{version[0]}.{version[1]}"
+
+
 def why_unusable(report: str) -> str:
     """Returns why an HAProxy is unusable, as in "is built without PCRE", or "" if it is usable.
 
@@ -72,8 +83,7 @@ def why_unusable(report: str) -> str:
     if version is None:
         return "does not run"
     if version < VERSION_MIN:
-        required = f"{VERSION_MIN[0]}.{VERSION_MIN[1]}"
-        return f"has version {version[0]}.{version[1]}, and routes need {required} or newer"
+        return f"has version {format_version(version)}, and routes need {format_version(VERSION_MIN)} or newer"
     features = {"OpenSSL": r"\+OPENSSL\b", "PCRE": r"\+(STATIC_)?PCRE2?\b"}
     lacking = [name for name, pattern in features.items() if not re.search(pattern, report)]
     return f"is built without {' and '.join(lacking)}" if lacking else ""
@@ -85,7 +95,7 @@ def download_folder() -> str:
 
 
 def find_haproxy() -> HAProxyProgram:
-    """Returns the first usable HAProxy in the PATH, in the system's folders, or among the bundled ones.
+    """Returns the first HAProxy of a tested version, or else the first usable one.
 
     It blocks while it runs each candidate, so call it in a thread from an event loop. An HAProxy may be
     installed or downloaded at any time, so callers retry every second or two. That is cheap, because no
@@ -94,14 +104,22 @@ def find_haproxy() -> HAProxyProgram:
     Raises: NoHAProxy.
     """
     first_problem = ""
+    untested = []
     for program, folder in _candidates():
         report = _version_report(program)
         problem = why_unusable(report)
         version = parse_version(report)
-        if not problem and version:
-            return HAProxyProgram((program,), version, folder)
-        first_problem = first_problem or f"{program} {problem}"
-    raise NoHAProxy(first_problem or "HAProxy is not installed", _remedy(is_installed=bool(first_problem)))
+        if problem or version is None:
+            first_problem = first_problem or f"{program} {problem}"
+            continue
+        found = HAProxyProgram((program,), version, folder)
+        if found.is_tested:
+            return found
+        untested.append(found)
+    if untested:
+        return untested[0]
+    remedy = haproxy_remedy(is_installed=bool(first_problem))
+    raise NoHAProxy(first_problem or "HAProxy is not installed", remedy)
 
 
 def _candidates() -> list[tuple[str, str]]:
@@ -115,11 +133,14 @@ def _candidates() -> list[tuple[str, str]]:
         prefix = "" if os.path.dirname(real) in SYSTEM_FOLDERS else re.sub(r"(/s?bin)?/[^/]*$", "", real)
         is_system_program = folder in SYSTEM_FOLDERS and not prefix
         installed.setdefault(real, (program if is_system_program else real, prefix))
-    bundled = [
-        (os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder)
-        for folder in (FLEET_FOLDER, download_folder())
-    ]
-    return [(path, folder) for path, folder in (*installed.values(), *bundled) if shutil.which(path)]
+    # An installed node's bundle comes first, because a system update can replace the system's program with
+    # any version, and a running HAProxy executes the new file at its next reload.
+    ordered = (_bundled_in(FLEET_FOLDER), *installed.values(), _bundled_in(download_folder()))
+    return [(path, folder) for path, folder in ordered if shutil.which(path)]
+
+
+def _bundled_in(folder: str) -> tuple[str, str]:
+    return os.path.join(folder, BUNDLE_LINK, BUNDLE_EXECUTABLE_PATH), folder
 
 
 def _version_report(program: str) -> str:
@@ -137,13 +158,14 @@ def _version_report(program: str) -> str:
     return done.stdout.decode(errors="replace")
 
 
-def _remedy(is_installed: bool) -> str:
-    """Returns advice for the user. `is_installed` means that an HAProxy was found, but is unusable."""
-    # Only a host that `orchestra fleet` has set up has this link, which points to the Orchestra release.
+def haproxy_remedy(*, is_installed: bool) -> str:
+    """Returns how to get a tested HAProxy. `is_installed` means that the machine has some other one."""
+    # Only an installed node has this link, which points to the Orchestra release.
     if os.path.islink(f"{FLEET_FOLDER}/current"):
-        return "run `orchestra fleet up` again, which brings one"
+        return "run `orchestra install` or `orchestra fleet up` again, which brings a tested one"
     if is_installed:
-        return f"install HAProxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, with OpenSSL and PCRE"
+        *older, newest = map(format_version, TESTED_VERSIONS)
+        return f"install HAProxy {', '.join(older)} or {newest}, with OpenSSL and PCRE"
     for name, command in INSTALL_COMMANDS.items():
         if shutil.which(name, path=":".join(SYSTEM_FOLDERS)):
             return f"run `sudo {command}`"

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from orchestra.base.system.haproxy import HAProxyProgram, format_version
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WEB_PORTS
@@ -33,6 +34,16 @@ def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
         if closed := [each for each in input_chains if port.number not in each.web_ports]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
+
+
+def haproxy_version_findings(program: HAProxyProgram, remedy: str) -> Iterator[Finding]:
+    """Yields a finding if the best HAProxy that a machine has is of an untested version."""
+    if not program.is_tested:
+        problem = (
+            f"{program.command[0]} is HAProxy {format_version(program.version)}, with which Orchestra has not "
+            "been tested, so routes may misbehave"
+        )
+        yield Finding(problem, remedy, is_fatal=False)
 
 
 def proxy_findings(nodes: Sequence[core.Node], events: Sequence[core.Event]) -> Iterator[Finding]:

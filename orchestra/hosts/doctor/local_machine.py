@@ -16,8 +16,8 @@ import yaml
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import rootless
-from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
-from orchestra.hosts.doctor.edge import web_port_findings
+from orchestra.base.system.haproxy import NoHAProxy, find_haproxy, haproxy_remedy
+from orchestra.hosts.doctor.edge import haproxy_version_findings, web_port_findings
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
@@ -99,7 +99,7 @@ def route_findings(facts: MachineFacts, purpose: MachinePurpose, *, has_routes: 
     # --proxy-ports moves the routes away from ports 80 and 443.
     findings = [] if purpose.flag(AGENT, "proxy-ports") else list(web_port_findings(facts))
     try:
-        find_haproxy()
+        findings += haproxy_version_findings(find_haproxy(), haproxy_remedy(is_installed=True))
     except NoHAProxy as missing:
         findings.append(
             Finding(f"{missing.why}, so this machine serves no routes", missing.remedy, is_fatal=False)

@@ -1,11 +1,13 @@
-"""Installs HAProxy over SSH on nodes that have no suitable one, for `orchestra fleet up` and `fleet upgrade`.
+"""Installs Debian's HAProxy on nodes, for `orchestra install`, `fleet up` and `fleet upgrade`.
 
-A "suitable" one is version 2.4 or newer, and is built with OpenSSL and PCRE. The user's computer downloads it
-from Debian's archive, packs it, and caches it.
+A node gets it even if its system has HAProxy, which an update could replace or remove. The user's computer
+downloads it from Debian's archive, packs it, and caches it.
 """
 
+from collections.abc import Sequence
+
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import why_unusable
+from orchestra.base.system.haproxy import TESTED_VERSIONS, format_version, parse_version, why_unusable
 from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
@@ -15,21 +17,19 @@ from orchestra.hosts.services.layout import AGENT
 
 
 async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run: bool = False) -> None:
-    """Installs Debian's newest HAProxy on a node that has no suitable one.
+    """Installs Debian's newest HAProxy on a node, or updates it.
 
-    If Orchestra has installed the node's HAProxy before, it is updated. A cluster works without HAProxy, so a
-    failure is only a warning. Raises: Unreachable if SSH fails.
+    A node can use its system's HAProxy, and a cluster works without any, so a failure is only reported.
+    Raises: Unreachable if SSH fails.
     """
     if AGENT not in remote.host.roles:
         return
     # The name of the HAProxy archive that Orchestra has installed on the host before, or "" if there is none.
     # The name changes with the versions of the Debian packages in the archive.
     installed = ""
+    version_outputs: list[str] = []
     try:
         installed, version_outputs = await releases.find_haproxies(remote.shell)
-        # The host's own HAProxy is used if it is suitable.
-        if not installed and not all(map(why_unusable, version_outputs)):
-            return
         if dry_run:
             remote.show_note("would look for a newer HAProxy" if installed else "would get HAProxy")
             return
@@ -50,8 +50,28 @@ async def ensure_haproxy(bundles: BundleBuilder, remote: RemoteHost, *, dry_run:
             remote.show_note(f"warning: it keeps its HAProxy, which may lack security fixes: {error}")
         else:
             verb = "install" if remote.host.is_local else "fleet up"
-            remote.show_note(
-                f"warning: it gets no HAProxy, so it serves no Ingress and no Gateway: {error}\n"
-                f"Install HAProxy 2.4 or newer there. Or run `orchestra {verb}` again, when this computer "
-                "reaches Debian's archive or a mirror in ORCHESTRA_DEBIAN_MIRROR."
-            )
+            remote.show_note(note_without_bundle(version_outputs, str(error), verb))
+
+
+def note_without_bundle(version_outputs: Sequence[str], why: str, verb: str) -> str:
+    """Returns what to tell the user about a node that cannot get Debian's HAProxy.
+
+    `version_outputs` has the output of `haproxy -vv` for each HAProxy of the node's system.
+    """
+    retry = (
+        f"`orchestra {verb}` again, when this computer reaches Debian's archive or a mirror in "
+        "ORCHESTRA_DEBIAN_MIRROR."
+    )
+    usable = (parse_version(each) for each in version_outputs if not why_unusable(each))
+    versions = [each for each in usable if each]
+    if tested := [each for each in versions if each in TESTED_VERSIONS]:
+        return f"uses its system's HAProxy {format_version(tested[0])}, because it gets none of its own: {why}"
+    if versions:
+        return (
+            f"warning: it uses its system's HAProxy {format_version(versions[0])}, with which Orchestra has "
+            f"not been tested, because it gets none of its own: {why}\nRun {retry}"
+        )
+    return (
+        f"warning: it gets no HAProxy, so it serves no Ingress and no Gateway: {why}\n"
+        f"Install the distribution's HAProxy there. Or run {retry}"
+    )

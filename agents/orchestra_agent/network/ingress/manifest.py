@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from orchestra.base.system.haproxy import HAProxyProgram
+from orchestra.base.system.haproxy import HAProxyProgram, format_version
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, PROXY_UID_PREFIX, RELAY, SOURCE, proxy_name
 from orchestra.pb import core
 
@@ -62,7 +62,7 @@ def manifest(name: str, command: Sequence[str], folder: str, environment: ProxyE
     meta.generation = 1
     meta.labels["app.kubernetes.io/name"] = name
     meta.annotations[SOURCE] = FROM_FILE
-    meta.annotations[VERSION_ANNOTATION] = "{}.{}".format(*environment.program.version)
+    meta.annotations[VERSION_ANNOTATION] = format_version(environment.program.version)
     spec.nodeName = environment.node
     spec.os.name = "linux"
     spec.restartPolicy = "Always"

@@ -246,9 +246,13 @@ class ProxyPod:
         self.folder.parent.mkdir(mode=0o711, exist_ok=True)
         self.folder.unlink(missing_ok=True)
         self.folder.symlink_to(f"{root}{worker.directory.volume(manifest.STATE_VOLUME).absolute()}")
-        # If HAProxy was upgraded on the machine after the pod was created, the pod may run the old version.
-        version = min(program.version, manifest.version_of(worker.pod))
-        self._configurator = self._make_configurator(self.folder, program.command, version)
+        # The pod keeps its program until it is replaced, even if the node has got a better one since.
+        command = tuple(worker.pod.spec.containers[0].command[:1])
+        version = manifest.version_of(worker.pod)
+        if command == program.command:
+            # The file may have been replaced, and the pod runs the old version until its next reload.
+            version = min(version, program.version)
+        self._configurator = self._make_configurator(self.folder, command, version)
         self._applied = None
 
     async def _probe(self, worker: LocalPod) -> bool:

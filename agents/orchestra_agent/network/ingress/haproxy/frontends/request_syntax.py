@@ -46,6 +46,8 @@ def relaxing_rules(version: Version) -> list[str]:
         # No sample has the part of the version before its slash. But if this ACL is true, HAProxy forwards
         # the request as HTTP/1.1, whatever that part is.
         "acl modern_version capture.req.ver -m str HTTP/1.1",
+        # HTTP/2 has no request line. Only older versions of HAProxy call it HTTP/1.1 in the sample above.
+        "acl modern_version fc_http_major eq 2",
         f"{_REFUSE} if {{ url -m sub \\x23 }} or !{{ req.ver -m str 1.1 1.0 2.0 }}",
         # The log's field %HV has the whole version, unless the request line has more than 1024 bytes.
         f"http-request set-header {_VERSION_HEADER} %HV if !modern_version",

@@ -19,6 +19,9 @@ SYSTEM_CA_FILE: Final = "system-ca-bundle.pem"
 _SERVER_NAME: Final = re.compile(r"[-\w.]{1,253}", re.ASCII)
 # The Host header without its port.
 _REQUEST_HOST: Final = "req.fhdr(host),field(1,:)"
+# A variable that is never set. Without `sni`, HAProxy 3.3 and newer send the Host header, and verify that.
+# `no-sni-auto` would not do: a system's update can replace the program under a running proxy's configuration.
+_NO_NAME: Final = "var(txn.no_server_name)"
 
 
 def add(builder: BackendBuilder) -> None:
@@ -60,6 +63,8 @@ def tls_arguments(backend: routes.Backend, resources: set[Resource], *, is_http:
         arguments += f" sni str({name})"
     elif not name and is_http and (is_verified or not tls.omits_server_name):
         arguments += f" sni {_REQUEST_HOST}"
+    elif is_http:
+        arguments += f" sni {_NO_NAME}"
     arguments += file_option("crt", tls.client_certificate, resources)
     return arguments + ciphers_option(tls.ciphers) + (versions_option(tls.versions) or " ssl-min-ver TLSv1.2")
 
