@@ -20,7 +20,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from scripts.installer import go_builds, keycloak
+from scripts.installer import go_builds, haproxies, keycloak
 from scripts.installer.programs import (
     CONDA,
     DEBIAN,
@@ -209,6 +209,7 @@ def main() -> int:
         "keycloak": keycloak.install,
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
+        **{name: partial(haproxies.install, name) for name in haproxies.SUITES},
     }
     steps += [step for name, step in other_steps.items() if name in names]
     TOOLS.mkdir(parents=True, exist_ok=True)

@@ -188,6 +188,8 @@ NAMES = [
     "keycloak",
     "page-tools",
     "debian-root",
+    "haproxy-bundled",
+    "haproxy-newest",
     "kopf",
     "ansible",
     "monitoring",

@@ -21,7 +21,7 @@ from orchestra.hosts.debian.packages import files_of
 from orchestra.images.workspace import BuildWorkspace, CacheKind
 
 # Maps Linux's name of each supported architecture to Debian's.
-ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "armhf"}
+ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "armhf", "i686": "i386"}
 # For this long after a check for a newer version, the cached program is used without another check.
 _UPDATE_CHECK_SECONDS: Final = 24 * 3600
 # The first file in the .tar.gz. It lists the name, version and hash of each Debian package that was packed.

@@ -1,7 +1,8 @@
 """Regular expressions ("patterns") with Go's syntax, matched in linear time by the RE2 library.
 
 RE2 is imported on first use. Each compiled pattern has a memory limit, and only a limited number are cached.
-A pattern's size is the number of "instructions" in RE2's compiled program.
+A pattern's size is the number of "instructions" in RE2's compiled program. Where RE2 is not installed,
+the slower `automata` stands in for it.
 
 RE2 holds the GIL while it compiles, which stops all threads. So a master sends patterns that may be slow to
 compile to "the worker", a child process, by calling `PatternWorker.ask`. In programs other than a master,
@@ -12,16 +13,19 @@ searching. It first tries with a small budget on the event loop. If that runs ou
 large one in a thread.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from functools import lru_cache
-from typing import Any, Final
+from functools import cache, lru_cache
+from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import YIELD_HOOK, yield_to_loop_thread
 from orchestra.objects.cel.text import shorten_for_error, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
+
+if TYPE_CHECKING:
+    from orchestra.objects.cel.automata.program import Instruction
 
 LENGTH_MAX: Final = 32 * 1024
 # The most Unicode classes such as `\pL` in a pattern. Parsing one takes as long as compiling a few hundred
@@ -42,6 +46,8 @@ _USUAL_INSTRUCTIONS_MAX: Final = _USUAL_BYTES // _BYTES_PER_INSTRUCTION
 _SYNTAX_ERROR_COST: Final = 100
 # One unit of work pays for compiling one instruction, or for this many steps of a search.
 _STEPS_PER_WORK: Final = 256
+# A step of a search in Python takes as long as this many of RE2's.
+_PYTHON_SLOWDOWN: Final = 200
 # A pattern within these three limits compiles within _QUICK_SECONDS, and so need not go to the worker.
 _QUICK_LENGTH: Final = 512
 _QUICK_CLASSES: Final = 8
@@ -83,9 +89,14 @@ class Pattern:
         # The number of instructions. At worst, a search takes one step per instruction and byte of text.
         self.size: int = regexp.programsize
 
+    @property
+    def steps_per_character(self) -> int:
+        """The worst case of a search, in RE2's steps."""
+        return self.size
+
     def search_work(self, text: str) -> int:
         """Returns the worst-case work of a search, in a budget's units. `search` itself has no limit."""
-        return self.size * len(text) // _STEPS_PER_WORK
+        return self.steps_per_character * len(text) // _STEPS_PER_WORK
 
     def search(self, text: str) -> bool:
         """Whether the pattern matches anywhere in the text."""
@@ -129,6 +140,25 @@ class _WorkerPattern(Pattern):
         if answer is None:
             raise BadRequest(f"matching the pattern `{shorten_for_error(self._source)}` takes too long")
         return answer.spans
+
+
+class _PythonPattern(Pattern):
+    """A pattern on a machine without RE2. It cannot `find_all`, so CEL is not offered there."""
+
+    __slots__ = ("_program",)
+
+    def __init__(self, program: "Sequence[Instruction]") -> None:
+        self._program = program
+        self.size = len(program)
+
+    @property
+    def steps_per_character(self) -> int:
+        return (self.size + 1) * _PYTHON_SLOWDOWN
+
+    def search(self, text: str) -> bool:
+        from orchestra.objects.cel.automata.program import search
+
+        return search(self._program, text)
 
 
 class _NeedsThread(Exception):
@@ -183,11 +213,6 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: 
             spend(_USUAL_INSTRUCTIONS_MAX)
         # The caller only validates, or its `spend` has not raised. Compile here, without the worker.
         result = _compile(pattern, _USUAL_BYTES)
-    except ImportError as missing:
-        raise PatternError(
-            "this master cannot match patterns: the package google-re2 is for x86-64 and 64-bit Arm with "
-            f"glibc 2.27 ({missing})"
-        ) from None
     if result == _TOO_LARGE:
         spend(_USUAL_INSTRUCTIONS_MAX)
         result = _compile_large(pattern)
@@ -213,7 +238,7 @@ def _compile_usual(pattern: str) -> Pattern | str:
 
     Raises: _NeedsThread, which `lru_cache` does not cache.
     """
-    if PatternWorker.ask is None or _is_quick_to_compile(pattern):
+    if not _has_worker() or _is_quick_to_compile(pattern):
         return _compile(pattern, _USUAL_BYTES)
     if _is_on_event_loop():
         raise _NeedsThread
@@ -223,9 +248,23 @@ def _compile_usual(pattern: str) -> Pattern | str:
 @lru_cache(_LARGE_CACHE_SIZE)
 def _compile_large(pattern: str) -> Pattern | str:
     """Compiles with the large memory limit. Returns the pattern, or an error message."""
-    if PatternWorker.ask is None:
+    if not _has_worker():
         return _compile(pattern, _LARGE_BYTES)
     return _compile_in_worker(pattern, _LARGE_BYTES)
+
+
+def _has_worker() -> bool:
+    # Python code gives up the GIL by itself.
+    return PatternWorker.ask is not None and _has_re2()
+
+
+@cache
+def _has_re2() -> bool:
+    try:
+        import re2  # noqa: F401
+    except ImportError:
+        return False
+    return True
 
 
 def _is_quick_to_compile(pattern: str) -> bool:
@@ -249,10 +288,21 @@ def _compile_in_worker(pattern: str, memory_bytes: int) -> Pattern | str:
 
 
 def _compile(pattern: str, memory_bytes: int) -> Pattern | str:
+    if not _has_re2():
+        return _compile_in_python(pattern, memory_bytes)
     result = compile_with_re2(utf8(pattern), memory_bytes)
     # RE2 may have held the GIL for long. If this is not the event loop's thread, let the loop run now.
     yield_to_loop_thread()
     return result if isinstance(result, str) else Pattern(result)
+
+
+def _compile_in_python(pattern: str, memory_bytes: int) -> Pattern | str:
+    from orchestra.objects.cel.automata.syntax import InvalidPattern, translate
+
+    try:
+        return _PythonPattern(translate(pattern, memory_bytes // _BYTES_PER_INSTRUCTION))
+    except InvalidPattern as error:
+        return str(error)
 
 
 def compile_with_re2(pattern: bytes, memory_bytes: int) -> Any:

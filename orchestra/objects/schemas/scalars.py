@@ -37,7 +37,8 @@ class PatternMatcher:
             if len(self._compiled) >= _PATTERNS_KEPT_MAX:
                 self._compiled.clear()
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
-        self._budget.spend(_STEPS_PER_SEARCH + pattern.size * len(text) // _INSTRUCTIONS_PER_STEP)
+        instructions = pattern.steps_per_character * len(text)
+        self._budget.spend(_STEPS_PER_SEARCH + instructions // _INSTRUCTIONS_PER_STEP)
         return pattern.search(text)
 
 

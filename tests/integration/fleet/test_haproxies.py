@@ -33,6 +33,8 @@ pytestmark = needs("haproxy", "ldd")
 
 START = """printf 'defaults\\n timeout client 9s\\nfrontend f\\n bind 127.0.0.1:80\\n' >/run/proxy.cfg
 /opt/orchestra/haproxy/bin/haproxy -W -D -f /run/proxy.cfg -p /run/proxy.pid >/dev/null 2>&1"""
+REPLACE_SYSTEMS = """for each in $(which -a haproxy); do
+echo 'echo HAProxy version {} +OPENSSL +PCRE2' >$each; done"""
 PARTS_IN_USE = "cat /proc/[0-9]*/cmdline | tr '\\0' '\\n' | grep -o 'haproxy-[0-9a-f]\\{12\\}' | sort -u"
 
 
@@ -47,7 +49,7 @@ def let_a_day_pass(cache):
 
 
 @needs_root
-async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirror, tmp_path):
+async def test_a_node_gets_haproxy_of_its_own_and_gets_its_fixes(mirror, tmp_path):
     out, cache = io.StringIO(), tmp_path / "cache"
     with Machines(tmp_path, 1) as machines:
         async with SshPool(str(machines.ssh_config)) as ssh:
@@ -67,9 +69,13 @@ async def test_a_node_gets_haproxy_only_if_it_needs_one_and_gets_its_fixes(mirro
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())
-            assert await bring(away) == ""
-            run("for each in $(which -a haproxy); do echo 'echo HA-Proxy version 2.2' >$each; done")
+            assert "uses its system's HAProxy" in await bring(away)
+            assert "warning" not in out.getvalue()
+            run(REPLACE_SYSTEMS.format("9.0"))
+            assert "warning: it uses its system's HAProxy 9.0, with which Orchestra has" in await bring(away)
+            run(REPLACE_SYSTEMS.format("2.2"))
             assert "warning: it gets no HAProxy, so it serves no Ingress" in await bring(away)
+            run(REPLACE_SYSTEMS.format("3.4"))
             assert "copying HAProxy" in await bring()
             assert await bring() == ""
             assert run("cd /opt/orchestra/haproxy/licenses; cat haproxy common/GPL-2") == ["GPLGPL"]

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PLAIN, Rig, read_message
+from tests.needs import needs
 from tests.unit.control.edge.leader import ingress, service
 from tests.waiting import until
 
@@ -99,3 +100,17 @@ async def test_no_request_that_a_strict_haproxy_rejects_reaches_a_backend_malfor
         await strict.wait()
     assert len(accepted) > 500
     assert [each for each in accepted.values() if each and not WELL_FORMED.fullmatch(each)] == []
+
+
+@needs("curl")
+async def test_the_relaxed_parser_accepts_each_version_of_http(rig: Rig) -> None:
+    await rig.services("web")
+    await serve(rig, service("web"), ingress("i", "a.org/ web", ssl_redirect="false"))
+    for flag in ("--http1.0", "--http1.1", "--http2-prior-knowledge"):
+        curl = await asyncio.create_subprocess_exec(
+            *("curl", "-s", flag, "-o/dev/null", "-w%{http_code}", "--noproxy", "*"),
+            *("-HHost:a.org", f"http://127.0.0.1:{rig.ports[PLAIN.name]}/"),
+            stdout=asyncio.subprocess.PIPE,
+        )
+        status, _ = await curl.communicate()
+        assert status == b"200", flag

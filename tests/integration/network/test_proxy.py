@@ -24,6 +24,7 @@ from orchestra_agent.daemon.reset import reset
 from orchestra_agent.network.ingress.manifest import PROXY_USER_ID
 from orchestra_agent.network.kernel.sockets import bind_error
 from scripts.harness.load import Caller, Load, ask
+from scripts.installer.programs import TOOLS
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.netns_cluster import ORCHESTRA
 from tests.needs import needs, needs_pod_network
@@ -243,6 +244,26 @@ async def test_a_firewall_that_drops_by_default_lets_clients_in(node: Node) -> N
         await until(lambda: run("iptables -S"), lambda rules: "--dport 80 -j ACCEPT" in rules)
     finally:
         run("iptables -P INPUT ACCEPT")
+
+
+@needs("haproxy-bundled")
+async def test_another_haproxy_takes_over_only_when_the_proxy_restarts(node: Node, monkeypatch) -> None:
+    before = container_of(await node.proxy())
+    bundled = TOOLS / "haproxy-bundled/bin"
+    async with Load([(ADDRESS, 80)], clients=2, keep_alive=True) as load:
+        await node.kill()
+        monkeypatch.setenv("PATH", str(bundled), prepend=os.pathsep)
+        await node.start()
+        # This needs a check of the configuration, and a reload.
+        workers = haproxies()
+        annotations = {"nginx.ingress.kubernetes.io/proxy-body-size": "50m"}
+        await node.client.patch("ingresses", "default", "web", {"metadata": {"annotations": annotations}})
+        await until(lambda: set(haproxies()) - set(workers))
+    assert load.tally.failures == []
+    assert container_of(await node.proxy()) == before
+    os.kill(int(haproxies()[0].name), signal.SIGKILL)
+    assert (await node.proxy(but=before)).spec.containers[0].command[0] == str(bundled.resolve() / "haproxy")
+    assert await ask(ADDRESS, 80)
 
 
 async def test_the_proxy_comes_back_after_a_reboot_without_a_master(node: Node) -> None:

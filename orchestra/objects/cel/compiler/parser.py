@@ -23,6 +23,7 @@ from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.errors import CompileError
 from orchestra.objects.cel.text import utf8
 from orchestra.objects.cel.values import Uint
+from orchestra.objects.cel_packages import CEL_PACKAGE, missing_cel_packages
 
 LENGTH_MAX: Final = 100_000
 NODES_MAX: Final = 5_000
@@ -85,13 +86,15 @@ class _TooDeep(CompileError):
 @cache
 def _library(*, fast: bool) -> Any:
     """Returns the library's `Env` object, whose `compile` uses the fast parser or the slow one."""
+    if missing := missing_cel_packages():
+        raise CompileError(
+            f"this master cannot compile CEL, because it lacks {' and '.join(missing)}: "
+            "`orchestra doctor` has the remedy"
+        )
     try:
         from cel_expr_python import cel
-    except ImportError as missing:
-        raise CompileError(
-            "this master cannot compile CEL: the package cel-expr-python is for x86-64 and 64-bit Arm with "
-            f"glibc 2.27 and Python up to 3.14 ({missing})"
-        ) from None
+    except ImportError as error:
+        raise CompileError(f"this master cannot compile CEL, because {CEL_PACKAGE} does not load: {error}") from None
     config = cel.NewEnvConfigFromYaml(_EXTENSIONS)
     return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=fast))
 

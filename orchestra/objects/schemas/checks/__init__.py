@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 from orchestra.base.offloading import yield_to_loop_thread
+from orchestra.objects.cel_packages import missing_cel_packages
 from orchestra.objects.schemas.checks.costs import check_rules
 from orchestra.objects.schemas.checks.defaults import check_defaults
 from orchestra.objects.schemas.checks.structure import check_structure, is_installed
@@ -62,7 +63,7 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
                 # rules (`errors.compiles` is false), and may lack the packages for CEL and RE2. The server
                 # later runs the checks that the CLI has skipped.
                 has_cel_rules = root.has_rules
-                if not has_cel_rules or (errors.compiles and is_installed("cel_expr_python")):
+                if not has_cel_rules or (errors.compiles and not missing_cel_packages()):
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")
         except TooManySteps:
@@ -80,7 +81,7 @@ def _check_defaults_and_rules(
     if type(root.default) is dict:
         # The default of the root is a whole object, so its apiVersion, kind and metadata must be valid.
         errors.extend(f"{path}.default", embedded_violations(root.default))
-    if is_installed("re2"):
+    if errors.compiles or is_installed("re2"):
         check_defaults(errors, root, path, budget)
     if len(errors.violations) == errors_before:
         check_rules(errors, root, path, budget)

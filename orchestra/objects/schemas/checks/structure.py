@@ -218,7 +218,7 @@ class _StructureChecker:
         self._budget.spend(_STEPS_PER_SCHEMA + _STEPS_PER_ENUM_VALUE_OR_RULE * values_and_rules)
         for keyword, value in keywords.items():
             check_keyword(self._errors, schema, path, keyword, value)
-        if "pattern" in keywords and is_installed("re2"):
+        if "pattern" in keywords and (self._errors.compiles or is_installed("re2")):
             problem = self._pattern_problem(schema.pattern)
             if problem:
                 detail = f"must be a valid regular expression, but isn't: {problem}"

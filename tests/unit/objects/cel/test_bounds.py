@@ -2,7 +2,6 @@
 
 import contextlib
 import random
-import sys
 from typing import Any
 
 import pytest
@@ -273,15 +272,3 @@ def test_a_bad_pattern_is_refused_in_silence(
         patterns.compile_pattern(pattern)
     assert str(refused.value) == f"error parsing regexp: {message}"
     assert capfd.readouterr() == ("", "")
-
-
-def test_a_master_without_the_libraries_names_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("cel_expr_python", "re2"):
-        monkeypatch.setitem(sys.modules, name, None)
-    parser._library.cache_clear()
-    with pytest.raises(cel.CompileError, match="this master cannot compile CEL: the package cel-expr-python"):
-        ENVIRONMENT.compile("true")
-    with pytest.raises(
-        patterns.PatternError, match="this master cannot match patterns: the package google-re2"
-    ):
-        patterns.compile_pattern("in no cache")
