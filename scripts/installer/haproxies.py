@@ -50,7 +50,9 @@ def _download(suites: Sequence[str], work: Path) -> list[Path]:
 
     mirrors = run(*APT, "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
     mirror = mirrors[0] if mirrors else "http://deb.debian.org/debian"
-    (work / "sources").write_text("".join(f"deb [signed-by={_KEYRING}] {mirror} {it} main\n" for it in suites))
+    (work / "sources").write_text(
+        "".join(f"deb [signed-by={_KEYRING}] {mirror} {it} main\n" for it in suites)
+    )
     for folder in ("lists", "archives"):
         (work / folder / "partial").mkdir(parents=True)
     settings = {

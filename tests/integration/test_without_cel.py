@@ -45,11 +45,9 @@ async def test_built_in_kinds_work_and_the_missing_libraries_are_reported(tmp_pa
         said = await orchestra("apply", "-f", "-", text=BUILT_IN)
         assert said.count(" created") == 5, said
         said = await orchestra("apply", "-f", "-", text=BUILT_IN.replace("*.a.org", "a b"))
-        assert "hostname in body should match" in said
+        assert 'Invalid value: "a b": should match' in said
         said = await orchestra("apply", "-f", "-", text=NEEDS_CEL)
         assert "cannot compile CEL, because it lacks cel-expr-python and google-re2" in said
         for verb in ("status", "doctor"):
             said = await orchestra(verb)
             assert said.count("cannot evaluate CEL: it lacks cel-expr-python and google-re2") == 1, said
-            print(said)
-        assert 0

@@ -83,7 +83,9 @@ def why_unusable(report: str) -> str:
     if version is None:
         return "does not run"
     if version < VERSION_MIN:
-        return f"has version {format_version(version)}, and routes need {format_version(VERSION_MIN)} or newer"
+        return (
+            f"has version {format_version(version)}, and routes need {format_version(VERSION_MIN)} or newer"
+        )
     features = {"OpenSSL": r"\+OPENSSL\b", "PCRE": r"\+(STATIC_)?PCRE2?\b"}
     lacking = [name for name, pattern in features.items() if not re.search(pattern, report)]
     return f"is built without {' and '.join(lacking)}" if lacking else ""

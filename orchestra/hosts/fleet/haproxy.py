@@ -65,7 +65,9 @@ def note_without_bundle(version_outputs: Sequence[str], why: str, verb: str) -> 
     usable = (parse_version(each) for each in version_outputs if not why_unusable(each))
     versions = [each for each in usable if each]
     if tested := [each for each in versions if each in TESTED_VERSIONS]:
-        return f"uses its system's HAProxy {format_version(tested[0])}, because it gets none of its own: {why}"
+        return (
+            f"uses its system's HAProxy {format_version(tested[0])}, because it gets none of its own: {why}"
+        )
     if versions:
         return (
             f"warning: it uses its system's HAProxy {format_version(versions[0])}, with which Orchestra has "

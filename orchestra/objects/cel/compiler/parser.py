@@ -94,7 +94,9 @@ def _library(*, fast: bool) -> Any:
     try:
         from cel_expr_python import cel
     except ImportError as error:
-        raise CompileError(f"this master cannot compile CEL, because {CEL_PACKAGE} does not load: {error}") from None
+        raise CompileError(
+            f"this master cannot compile CEL, because {CEL_PACKAGE} does not load: {error}"
+        ) from None
     config = cel.NewEnvConfigFromYaml(_EXTENSIONS)
     return cel.NewEnv(config=config, options=cel.Options(enable_pratt_parser=fast))
 

@@ -35,7 +35,9 @@ def test_random_patterns_get_the_verdicts_of_re2() -> None:
     texts = ["".join(rng.choices(ALPHABET, k=length % 6)) for length in range(30)]
     tried = ["".join(rng.choices(tokens, k=rng.randint(1, 6))) for _ in range(2000)]
     # Few random groups are balanced.
-    tried += [f"^({a}|{b}){rng.choice(['*', '+', '?', '{2,3}'])}$" for a, b in zip(tried, tried[::-1], strict=True)]
+    tried += [
+        f"^({a}|{b}){rng.choice(['*', '+', '?', '{2,3}'])}$" for a, b in zip(tried, tried[::-1], strict=True)
+    ]
     expected = {pattern: outcome(pattern, texts) for pattern in tried}
     assert sum(bool(each and any(each) and not all(each)) for each in expected.values()) > 150
     with without_cel_libraries():
