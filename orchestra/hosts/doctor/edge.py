@@ -40,8 +40,8 @@ def haproxy_version_findings(program: HAProxyProgram, remedy: str) -> Iterator[F
     """Yields a finding if the best HAProxy that a machine has is of an untested version."""
     if not program.is_tested:
         problem = (
-            f"{program.command[0]} is HAProxy {format_version(program.version)}, with which Orchestra has not "
-            "been tested, so routes may misbehave"
+            f"{program.command[0]} is HAProxy {format_version(program.version)}, with which Orchestra has "
+            "not been tested, so routes may misbehave"
         )
         yield Finding(problem, remedy, is_fatal=False)
 

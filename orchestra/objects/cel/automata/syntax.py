@@ -84,7 +84,7 @@ class _OpenGroup:
 
 
 def translate(pattern: str, instructions_max: int) -> list[Instruction]:
-    """Raises: InvalidPattern."""
+    """A pattern is invalid. The message is "PROBLEM: PART OF THE PATTERN", or only the problem."""
     return _Parser(pattern, instructions_max).parse()
 
 
