@@ -30,7 +30,6 @@ from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kube
 from orchestra_agent.pod_model.lifecycle import instructions
 from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.local import LocalRuntime
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
 
@@ -89,7 +88,7 @@ class Agent:
                 idle=none_running,
                 mesh_file=settings.data_dir / MESH_FOLDER / MESH_ADDRESS_FILE,
                 registered=await asyncio.to_thread(registered_address, settings, stored.network),
-                can_use_mesh=is_host_root() and settings.network != HOST,
+                can_use_mesh=user_ids.owns_network() and settings.network != HOST,
             )
             await address.find()
             # The spawner holds the proxy's listening sockets too, so they stay open while the agent restarts.

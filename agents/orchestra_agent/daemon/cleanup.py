@@ -13,6 +13,7 @@ from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 from orchestra_agent.node.kubelet_root import unmount_kubelet_root
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
@@ -71,7 +72,7 @@ def remove_network(data_dir: Path) -> None:
             devices.remove_mesh(names)
             devices.remove(names)
         mirrors_table = firewall.table_name(data_dir)
-        if is_host_root() and nftables.has_table(0, mirrors_table):
+        if owns_network() and nftables.has_table(0, mirrors_table):
             nftables.commit([f"delete table inet {mirrors_table}"])
     except OSError as error:
         raise OrchestraError(f"the network of {data_dir} cannot be removed: {error}") from None

@@ -20,8 +20,9 @@ from orchestra.base.log import get_logger
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra_agent.faults import own_process
 from orchestra_agent.faults.records import RecordFile, boot_id, record_path, record_paths
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.runtime.launcher import SpawnerFiles
-from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
+from orchestra_agent.runtime.spawner.linux import process_tags
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.local import LocalRuntime
@@ -73,7 +74,7 @@ class FaultInjector(Actor):
         daemon = pb.Daemon(
             name=self._name,
             is_local=self._is_local,
-            is_root=syscalls.is_host_root(),
+            is_root=owns_network(),
             boot_id=boot_id(),
             addresses=contact.addresses,
             ports=contact.ports,

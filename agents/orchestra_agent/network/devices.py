@@ -46,8 +46,8 @@ from orchestra_agent.network.addressing.layout import (
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.netfilter.ruleset import table_removal_commands
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.runtime.spawner.linux import process_tags
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 log = get_logger("agent.network")
 
@@ -270,7 +270,7 @@ def remove(names: KernelNames) -> None:
 def remove_mesh(names: KernelNames) -> None:
     """Removes a node's WireGuard device for the mesh, with its routes, routing rules and nftables table."""
     # Without root, an agent has no mesh.
-    if not is_host_root():
+    if not owns_network():
         return
     has_table = nftables.has_table(0, names.mesh_table)
     with Rtnetlink() as kernel:

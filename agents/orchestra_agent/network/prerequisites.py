@@ -14,12 +14,15 @@ from orchestra_agent.network.addressing.layout import GATEWAY_DEVICE_PREFIX, Net
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.node import user_ids
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 # A route with a shorter prefix counts as a default route, which VPNs often split into two /1 routes.
 _PREFIX_LENGTH_MIN: Final = 8
 # Several agents can run on one machine. The names of their pod networks' devices begin with this.
 _AGENT_DEVICE_PREFIX: Final = "orch"
+_FOREIGN_NETWORK: Final = (
+    "the agent runs in a container that may not configure its network: "
+    "give the container a network of its own, and the capabilities NET_ADMIN and SYS_ADMIN"
+)
 
 
 def check_agent(network_flag: str, isolation: str) -> str:
@@ -29,7 +32,9 @@ def check_agent(network_flag: str, isolation: str) -> str:
     """
     if network_flag == HOST:
         return "the agent runs with --network=host"
-    if not is_host_root() and not netns.pod_network.is_rootless:
+    if not user_ids.owns_network() and not netns.pod_network.is_rootless:
+        if user_ids.is_container_root():
+            return _FOREIGN_NETWORK
         user_namespace_error = user_ids.agent_namespace.why_not
         network_namespace_error = netns.pod_network.unavailable_reason
         # These messages say why a namespace could not be created. NOT_ROOT is the fallback if both are "".

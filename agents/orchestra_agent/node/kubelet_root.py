@@ -69,7 +69,7 @@ class KubeletRoot:
         The kubelet does the same. An agent that is not root cannot, and leaves the folder as it is.
         Raises: OSError.
         """
-        if not syscalls.is_host_root():
+        if not syscalls.owns_namespace("mnt"):
             return
         path = str(self.path)
         with _sharing:

@@ -107,6 +107,8 @@ def _read_index(index: Path, modified_ns: int) -> dict[str, str]:
 def _why_unsupported() -> str:
     if user_ids.host_uid():
         return "the agent does not run as root"
+    if user_ids.is_container_root():
+        return "the node is an unprivileged container, which cannot use DRBD: use a virtual machine"
     # These are the folders in which `volumes/mirrors/programs.py` looks.
     return missing_requirements(Path("/"), os.uname().release, [*os.get_exec_path(), "/usr/sbin", "/sbin"])
 

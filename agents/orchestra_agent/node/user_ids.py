@@ -1,13 +1,17 @@
-"""The agent's user id on the host, and the ids that it can use in its user namespace.
+"""The agent's user on its machine, the ids that it can use, and what it may configure there.
 
-A rootless agent enters a user namespace in which it is root. So `os.geteuid()` does not show whether the
-agent has real root privileges; `host_uid` does.
+A rootless agent enters a user namespace in which it is root. So `os.geteuid()` does not show whether root has
+started the agent; `host_uid` does. If the machine is a system container, even its root lacks some ids and
+privileges. So ask for the one that is needed: `has_uid`, `owns_network`, `owns_mounts`, or `is_host_root`.
 """
 
 import os
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Final
+
+from orchestra_agent.runtime.spawner.linux import syscalls
 
 # A process cannot leave its user namespace. So an agent that starts itself again with execve(2) passes on its
 # uid on the host in this environment variable.
@@ -51,5 +55,48 @@ def resume_after_exec() -> None:
 
 
 def host_uid() -> int:
-    """Returns this process's uid on the host. It is 0 only for the real root."""
+    """Returns this process's uid on its machine, which may be a system container."""
     return agent_namespace.user or os.geteuid()
+
+
+def is_container_root() -> bool:
+    """Whether the agent was started as root of a user namespace, as in a system container."""
+    return host_uid() == 0 and not syscalls.is_host_root()
+
+
+def owns_network() -> bool:
+    """Whether the agent may configure the machine's devices, routes and nftables."""
+    return syscalls.owns_namespace("net", syscalls.CAP_NET_ADMIN | syscalls.CAP_SYS_ADMIN)
+
+
+def owns_mounts() -> bool:
+    """Whether the agent may mount on the machine, and its spawner can reach those mounts through /proc."""
+    # Unless the spawner owns the PID namespace, it makes its own, in which the agent is not visible.
+    return syscalls.owns_namespace("mnt") and syscalls.owns_namespace("pid")
+
+
+def parse_id_map(text: str) -> list[range]:
+    """Returns the ids that exist inside a user namespace, given its uid_map or gid_map."""
+    lines = (map(int, line.split()) for line in text.splitlines())
+    return [range(first, first + count) for first, _, count in lines]
+
+
+@cache
+def _mapped_ids(file_name: str) -> list[range]:
+    """Must not be called before a rootless agent has entered its user namespace."""
+    return parse_id_map(Path("/proc/self", file_name).read_text())
+
+
+def has_uid(uid: int) -> bool:
+    """Whether a uid exists in the agent's user namespace."""
+    return any(uid in each for each in _mapped_ids("uid_map"))
+
+
+def has_gid(gid: int) -> bool:
+    """Whether a gid exists in the agent's user namespace."""
+    return any(gid in each for each in _mapped_ids("gid_map"))
+
+
+def highest_gid() -> int:
+    """Returns the highest gid that exists in the agent's user namespace."""
+    return max(each.stop for each in _mapped_ids("gid_map")) - 1

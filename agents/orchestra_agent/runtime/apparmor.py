@@ -76,7 +76,7 @@ def load_default() -> str:
         return APPARMOR_DISABLED_MESSAGE
     # Loading a profile needs the host's root user. Being root in a user namespace is not enough.
     if not syscalls.is_host_root():
-        return "this node's agent runs as an ordinary user"
+        return "this node's agent runs as an ordinary user, or in an unprivileged container"
     if not (parser := find_program("apparmor_parser")):
         return "this node has no apparmor_parser: install the package apparmor"
     try:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.log import get_logger
+from orchestra_agent.node.user_ids import owns_mounts
 from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
@@ -52,7 +53,6 @@ from orchestra_agent.runtime.contract import (
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests
@@ -113,7 +113,7 @@ class LocalRuntime:
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
-        self._agent_proc = os.path.realpath("/proc/self") if is_host_root() else ""
+        self._agent_proc = os.path.realpath("/proc/self") if owns_mounts() else ""
         # Descriptors of the spawner's root directory and mount namespace; empty if it has none of its own.
         self._root_fds: list[int] = []
 

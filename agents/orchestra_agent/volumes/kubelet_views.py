@@ -15,7 +15,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import STANDARD_ROOT, KubeletRoot, is_standard
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
+from orchestra_agent.node.user_ids import owns_mounts
 from orchestra_agent.volumes.view_mounts import View, mount_views, remove_views
 
 log = get_logger("agent.volumes")
@@ -54,7 +54,7 @@ class KubeletViews:
         """Adds a pod whose volumes are ready."""
         self._pods[pod.metadata.uid] = list_views
         if not self._is_wanted and any(map(_shows_pods, kubelet_paths(pod))):
-            self._is_wanted = bool(self._runtime_namespace) and is_host_root()
+            self._is_wanted = bool(self._runtime_namespace) and owns_mounts()
         if self._is_wanted:
             for uid in self._pods.keys() - self._mounting.keys():
                 self._mounting[uid] = asyncio.create_task(self._mount(uid))

@@ -127,7 +127,7 @@ def _kubelet_dir(options: Any) -> Path | None:
 
 
 def _is_system_service(options: Any) -> bool:
-    """Whether the agent uses the system service's data directory, and is root outside any user namespace."""
+    """Whether the agent uses the system service's data directory, and root has started it."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
     from orchestra_agent.node import user_ids
 

@@ -31,7 +31,7 @@ _RTPROT_STATIC: Final = 4
 
 def why_unavailable() -> str:
     """Returns what keeps this process from giving each machine its own namespaces, or ""."""
-    if not syscalls.is_host_root():
+    if not syscalls.owns_namespace("net"):
         return "the test does not run as root"
     if not nftables.find_program():
         return "the program nft is missing: install nftables"

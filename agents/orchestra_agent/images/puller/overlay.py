@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra_agent.images.contract import ImageFailure
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 _TRUSTED_OPAQUE_XATTR: Final = "trusted.overlay.opaque"
 _USER_OPAQUE_XATTR: Final = "user.overlay.opaque"
@@ -39,7 +40,8 @@ def make_opaque(path: bytes) -> None:
     """Makes a directory opaque, which hides its contents in lower layers. Raises: OSError, ImageFailure."""
     try:
         try:
-            os.setxattr(path, _TRUSTED_OPAQUE_XATTR, b"y")
+            # Incus can let a container set trusted.*, but an overlay that is mounted there would ignore it.
+            os.setxattr(path, _TRUSTED_OPAQUE_XATTR if is_host_root() else _USER_OPAQUE_XATTR, b"y")
         except PermissionError:
             # Setting trusted.* needs CAP_SYS_ADMIN. An overlay mounted with `userxattr` reads user.* instead.
             os.setxattr(path, _USER_OPAQUE_XATTR, b"y")

@@ -1,5 +1,6 @@
 """Finds out how strictly the proxy's pod can be confined on this machine."""
 
+import os
 import stat
 from pathlib import Path
 
@@ -29,11 +30,9 @@ def detect_environment(
         else [each for path in (*program_folders, folder) for each in (path, *path.parents)]
     )
     # Whether the proxy can run as PROXY_USER_ID, an id reserved for it, instead of as the agent's user. An
-    # agent that is not root can switch only to the ids that its user namespace maps, which are those below
-    # `agent_namespace.count`.
-    can_use_own_user = (is_root or user_ids.agent_namespace.count > PROXY_USER_ID) and all(
-        map(_is_world_searchable, required_folders)
-    )
+    # agent can switch only to the ids that its user namespace maps.
+    has_own_ids = os.geteuid() == 0 and user_ids.has_uid(PROXY_USER_ID) and user_ids.has_gid(PROXY_USER_ID)
+    can_use_own_user = has_own_ids and all(map(_is_world_searchable, required_folders))
     sockets_folder = str(folder / "sockets") if has_relay else ""
     return ProxyEnvironment(
         node,

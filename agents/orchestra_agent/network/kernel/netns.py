@@ -63,11 +63,11 @@ pod_network: Final = PodNetworkNamespace()
 
 def call_in(namespace: int, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Calls a function in a network namespace, and blocks until it returns. Raises: OSError."""
-    if syscalls.is_host_root():
+    if syscalls.owns_namespace("net"):
         with entered(namespace):
             return function(*args, **kwargs)
-    # This process is not root on the machine (at most within a user namespace), so it could not switch back
-    # to the machine's network namespace. A temporary thread enters `namespace` instead.
+    # This process could not switch back to the machine's network namespace, so a temporary thread enters
+    # `namespace` instead.
     with ThreadPoolExecutor(1) as thread:
         thread.submit(syscalls.setns, namespace, syscalls.CLONE_NEWNET).result()
         return thread.submit(function, *args, **kwargs).result()

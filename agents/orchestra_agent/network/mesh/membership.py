@@ -12,7 +12,7 @@ from orchestra_agent.network import devices
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ class MeshMembership:
     @property
     def error(self) -> str:
         """Why this node cannot encrypt the traffic that needs it, or ""."""
-        if not is_host_root() and self.encrypted_nodes():
+        if not owns_network() and self.encrypted_nodes():
             return "the agent does not run as root"
         return self.node.actor.error if self.node.actor is not None else ""
 
@@ -98,7 +98,7 @@ class MeshMembership:
             pass
         except (OSError, ValueError) as error:
             log.warning("ignoring the invitation to the mesh", path=self._invitation, why=error)
-        if not topology.mesh and self._invitation.parent.exists() and is_host_root():
+        if not topology.mesh and self._invitation.parent.exists() and owns_network():
             # The mesh may have ended just before the previous agent process did.
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
@@ -122,7 +122,7 @@ class MeshMembership:
         if cluster.pod_cidrs and cluster.encryption == wire.ClusterNetwork.ENCRYPTION_OFF:
             context.address.require_masters_family()
         if self.node.actor is None and (
-            not context.topology.mesh or not is_host_root() or context.address.is_on_loopback
+            not context.topology.mesh or not owns_network() or context.address.is_on_loopback
         ):
             return
         node = await self.node.get()

@@ -30,11 +30,12 @@ from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address
 from orchestra_agent.network.services.frontends import NatFrontend, NatTarget, frontends_of
 from orchestra_agent.network.services.privacy import ServicePrivacy, socket_frontends
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 log = get_logger("agent.network")
 
-# A sync yields to the event loop after computing the rules of this many owners. An agent that does not run as
-# root also limits each transaction to this many owners.
+# A sync yields to the event loop after computing the rules of this many owners. An agent that is not the
+# host's root also limits each transaction to this many owners.
 _OWNERS_PER_BATCH: Final = 100
 # The first and the longest delay before a failed sync is retried.
 _RETRY_MIN_MS: Final = 200
@@ -265,8 +266,8 @@ class KernelServices:
     async def _commit(self, rules: Ruleset) -> str:
         """Commits the changes of all dirty owners. Returns the error, or ""."""
         owners, self._dirty = list(self._dirty), set()
-        # Without root, nft cannot enlarge its socket's buffer, which has to hold a whole transaction.
-        batch_size = _OWNERS_PER_BATCH if netns.pod_network.is_rootless else len(owners) + 1
+        # Only the host's root can enlarge nft's socket buffer, which has to hold a whole transaction.
+        batch_size = len(owners) + 1 if is_host_root() else _OWNERS_PER_BATCH
         # Commit once even without dirty owners: new tables or changed node addresses may have to be written.
         for first in range(0, max(len(owners), 1), batch_size):
             if error := await self._commit_batch(rules, owners[first : first + batch_size]):

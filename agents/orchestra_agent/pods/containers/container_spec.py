@@ -111,6 +111,8 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
             f"the container needs the id {highest_id}, and /etc/subuid and /etc/subgid give this node's "
             f"agent only those up to {id_count - 1}"
         )
+    if user_ids.is_container_root():
+        _check_container_has_ids(security)
     # A container may need the agent's supplementary groups, such as `video`, to open the node's files or the
     # devices that are added to its /dev. Their gids do not exist in the agent's user namespace, so
     # setgroups(2) would reject them. With `keeps_groups` the container inherits them from the agent instead.
@@ -118,6 +120,18 @@ def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_i
         not of_image and security.user is None
     )
     return replace(security, keeps_groups=True) if id_count and needs_agent_groups else security
+
+
+def _check_container_has_ids(security: Security) -> None:
+    """Checks that this node, a system container, has a user and its groups. Raises: SecurityFailure."""
+    missing = [gid for gid in (security.group or 0, *security.groups) if not user_ids.has_gid(gid)]
+    if not user_ids.has_uid(security.user or 0):
+        missing.insert(0, security.user or 0)
+    if missing:
+        raise SecurityFailure(
+            f"the id {missing[0]} does not exist on this node, which is an unprivileged container: use a "
+            "lower id, or give the container more ids (Proxmox: lxc.idmap; Incus: security.idmap.size)"
+        )
 
 
 def container_spec(

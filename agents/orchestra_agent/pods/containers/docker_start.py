@@ -30,9 +30,10 @@ from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pod_model.lifecycle.health import HealthCheck, merged_check
 from orchestra_agent.pod_model.spec import docker_containers
 from orchestra_agent.pod_model.spec.docker_containers import DeviceRule, normalized, warning
-from orchestra_agent.pod_model.spec.security import SecurityFailure, capability_mask
+from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.runtime.contract import ContainerSpec, Security, VolumeMount
+from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.volumes.directory import PodDirectory
 
 if TYPE_CHECKING:
@@ -196,8 +197,8 @@ class DockerStart:
             found = _device_files(device["source"])
             if not found:
                 raise SecurityFailure(warning("devices", f"this node has no device at {device['source']}"))
-            if user_ids.host_uid() and not {"r", "w"} <= set(access):
-                why = "this node's agent is not root"
+            if not syscalls.is_host_root() and not {"r", "w"} <= set(access):
+                why = "this node's agent is not root" if user_ids.host_uid() else "this node is a container"
                 self.warnings.append(warning("devices", f"the permissions {access} are not enforced: {why}"))
             for suffix, (source, status) in found.items():
                 target = normalized(device.get("target", device["source"]) + suffix)
@@ -259,11 +260,7 @@ def _short_hash(text: str) -> str:
 
 def _has_cap_sys_resource() -> bool:
     """Whether the agent may raise hard limits and lower OOM scores. Root in a container often may not."""
-    if user_ids.host_uid():
-        return False
-    lines = Path("/proc/self/status").read_bytes().splitlines()
-    effective = next(int(line.split()[1], 16) for line in lines if line.startswith(b"CapEff:"))
-    return bool(effective & capability_mask(["SYS_RESOURCE"]))
+    return syscalls.is_host_root() and bool(syscalls.effective_capabilities() & syscalls.CAP_SYS_RESOURCE)
 
 
 def _device_files(path: str) -> dict[str, tuple[str, os.stat_result]]:

@@ -234,8 +234,8 @@ def sandbox_spec(
 
 def _own_network_sysctls() -> dict[str, str]:
     """Returns sysctls that let any user ping and listen on low ports, as containerd's defaults do."""
-    # The kernel refuses a range with a group that does not exist in the user namespace of a rootless agent.
-    highest_gid = min(ids.agent_namespace.count or 1 << 31, 1 << 31) - 1
+    # The kernel refuses a range with a group that does not exist in the agent's user namespace.
+    highest_gid = min(ids.highest_gid(), (1 << 31) - 1)
     return {"net.ipv4.ip_unprivileged_port_start": "0", _PING_GROUP_RANGE: f"0 {highest_gid}"}
 
 

@@ -15,6 +15,9 @@ import sys
 from orchestra_agent.runtime.spawner.isolation import namespaces
 from orchestra_agent.runtime.spawner.linux import syscalls
 
+# What stat(2) reports for an owner that the user namespace does not map.
+_UNMAPPED_UID = 65534
+
 
 @functools.cache
 def path() -> str:
@@ -29,10 +32,8 @@ def protect(*, has_own_mounts: bool) -> None:
     the process has its own mount namespace already.
     """
     program = path()
-    # Whether root in a container could change the file. If Orchestra runs as the machine's real root, it can.
-    # Otherwise Orchestra runs in a user namespace that maps an ordinary user to uid 0, and root in a
-    # container can change only the files of that user.
-    can_change = syscalls.is_host_root() or os.geteuid() == os.stat(program).st_uid == 0
+    # Whether root in a container could change the file. In a user namespace, it can if the owner is mapped.
+    can_change = syscalls.is_host_root() or (os.geteuid() == 0 and os.stat(program).st_uid != _UNMAPPED_UID)
     if os.statvfs(program).f_flag & os.ST_RDONLY or not can_change:
         return
     try:

@@ -74,7 +74,7 @@ def _adapt_kubectl_cp(command: list[str]) -> list[str]:
     that uid does not exist inside the agent's user namespace, tar would fail. So it gets the option -o, which
     tells it not to restore owners.
     """
-    # This is 0 only if the agent runs as the real root.
+    # This is 0 only if root has started the agent.
     agent_uid = user_ids.host_uid()
     # Inside the agent's user namespace, only the uids below `count` exist.
     if agent_uid and agent_uid >= user_ids.agent_namespace.count and command[:3] == ["tar", "-xmf", "-"]:

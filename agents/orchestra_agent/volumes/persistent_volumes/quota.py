@@ -14,7 +14,7 @@ import struct
 import zlib
 from pathlib import Path
 
-from orchestra_agent.node import user_ids
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.walk import walk
 
@@ -56,7 +56,7 @@ def limit_folder(folder: Path, size: int) -> bool:
     Raises: OSError, VolumeFailure.
     """
     # Root in a user namespace may not set quotas.
-    if user_ids.host_uid() != 0:
+    if not is_host_root():
         return False
     fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -81,8 +81,17 @@ class SystemMounts:
         """Mounts a file system at `point`, unless something is already mounted there."""
         inside = Path(f"{self._root}{point}")
         inside.mkdir(parents=True, exist_ok=True)
-        if not inside.is_mount():
+        if inside.is_mount():
+            return
+        try:
             _run([*self._enter, "mount", *arguments, "--target", str(point)], _MOUNT_SECONDS)
+        except VolumeFailure as error:
+            if not user_ids.is_container_root():
+                raise
+            raise VolumeFailure(
+                f"{error} (an unprivileged container may not mount NFS or devices: mount it on the "
+                "container's host, pass the folder into the container, and use a hostPath)"
+            ) from None
 
 
 def _run(command: Sequence[str], seconds: int) -> None:

@@ -22,6 +22,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra_agent.node import user_ids
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.sources.contents import VolumeFile
 
@@ -142,8 +143,10 @@ def _write(directory: Path, path: str, file: VolumeFile, group: int) -> None:
         left = memoryview(file.data)
         while left:
             left = left[os.write(fd, left) :]
-        if group >= 0 or file.user >= 0:
-            os.fchown(fd, file.user, group)
+        # If the node lacks the user, the start of the container will say so.
+        user = file.user if user_ids.has_uid(file.user) else -1
+        if group >= 0 or user >= 0:
+            os.fchown(fd, user, group)
         os.fchmod(fd, file.mode)
     finally:
         os.close(fd)

@@ -38,11 +38,10 @@ def follows_kubelet_defaults(pod: core.Pod, mount_namespace_root: str) -> bool:
 def fs_group(pod: core.Pod) -> int:
     """Returns the pod's fsGroup, or -1 if it has none or the agent cannot chown files to that group.
 
-    A rootless agent can use only the groups that its user namespace maps.
+    An agent can use only the groups that its user namespace maps.
     """
     context = pod.spec.securityContext
-    is_real_root = user_ids.host_uid() == 0
-    can_chown = is_real_root or context.fsGroup < user_ids.agent_namespace.count
+    can_chown = os.geteuid() == 0 and user_ids.has_gid(context.fsGroup)
     return context.fsGroup if context.HasField("fsGroup") and can_chown else -1
 
 

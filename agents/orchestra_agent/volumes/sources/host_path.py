@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb import core
+from orchestra_agent.node.user_ids import owns_mounts
 from orchestra_agent.runtime.spawner.linux import mountinfo
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.failures import VolumeFailure
 
 # For each type of hostPath: the check of its file mode, and the description for an error message.
@@ -56,14 +56,14 @@ def check_visible(path: Path, spawner_root: str) -> None:
 
     Under a rootless agent, containers inherit the mounts of the spawner's mount namespace. Unless the
     machine's mounts propagate into that namespace, it lacks a disk that was mounted after its creation. Data
-    meant for that disk would then land on the parent file system. If the agent is root on the machine,
+    meant for that disk would then land on the parent file system. If the agent owns the machine's mounts,
     containers get the agent's own mounts, and there is nothing to check.
 
     `spawner_root` is "" if the spawner has no mount namespace of its own.
 
     Raises: VolumeFailure, OSError.
     """
-    if not spawner_root or is_host_root():
+    if not spawner_root or owns_mounts():
         return
     path = path.resolve()
     inside = f"{spawner_root}{path}"
@@ -80,7 +80,7 @@ def check_shared(path: Path) -> None:
 
     Raises: VolumeFailure, OSError.
     """
-    if not is_host_root():
+    if not owns_mounts():
         raise VolumeFailure("only an agent that runs as root passes a container's mounts on to the node")
     mount = mountinfo.mount_of(str(path))
     if mount is not None and not mount.is_shared:

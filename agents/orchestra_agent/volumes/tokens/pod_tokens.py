@@ -233,7 +233,7 @@ class PodTokens:
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only
-            # the host's root can give a file to any uid. A rootless agent may not have that uid mapped.
+            # root can give a file to another uid. A rootless agent may not have that uid mapped.
             if user_ids.host_uid() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
             # This creates the folder with the mode and the group of an emptyDir volume, plus the sticky bit.

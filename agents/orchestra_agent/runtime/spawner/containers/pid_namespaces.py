@@ -63,8 +63,8 @@ class PidNamespaces(Serializable):
         return self
 
     def hide_network(self) -> None:
-        """Creates the empty network namespace for pause processes, if the spawner is root on the host."""
-        if self.no_network < 0 and syscalls.is_host_root():
+        """Creates the empty network namespace for pause processes, if the spawner can return from it."""
+        if self.no_network < 0 and syscalls.owns_namespace("net"):
             # A kernel without network namespaces has nothing to hide.
             with contextlib.suppress(OSError), _restoring_network_namespace():
                 syscalls.unshare(syscalls.CLONE_NEWNET)

@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol.request_parts import MountRow, SecuritySettings
 
 _CGROUP_ROOT = "/sys/fs/cgroup"
-_CAP_SYS_ADMIN = 1 << 21
 
 
 class _Hierarchy:
@@ -166,7 +165,7 @@ class Hierarchies(StatePart):
 
 def _may_manage(security: SecuritySettings) -> bool:
     """Whether a container can write to its cgroups, or can mount them so that it can."""
-    return bool(security["privileged"] or security["capabilities"] & _CAP_SYS_ADMIN)
+    return bool(security["privileged"] or security["capabilities"] & syscalls.CAP_SYS_ADMIN)
 
 
 def may_share_groups(security: SecuritySettings) -> bool:

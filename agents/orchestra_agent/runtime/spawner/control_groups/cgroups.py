@@ -28,7 +28,6 @@ from orchestra_agent.runtime.spawner.control_groups import (
     limit_files,
 )
 from orchestra_agent.runtime.spawner.control_groups.cgroup_view import Hierarchies
-from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.state import Serializable
 
 # This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
@@ -133,9 +132,12 @@ class Cgroups(Serializable):
         # Every cgroup except the machine's root cgroup has cgroup.type. So if `top` has it, this process sees
         # only a subtree, as in a container.
         is_in_container = os.path.exists(f"{top}/cgroup.type")
-        # The agent is rootless unless it has uid 0 outside any user namespace.
-        is_rootless = not syscalls.is_host_root()
-        may_use_own = is_rootless or cgroupfs.is_delegated(own) or is_in_container
+        # A system container has its own systemd, which manages the cgroups of its units as on any machine.
+        is_systemd_unit = own.endswith((".service", ".scope"))
+        may_use_top = os.geteuid() == 0 and os.access(top, os.W_OK)
+        may_use_own = (
+            not may_use_top or cgroupfs.is_delegated(own) or (is_in_container and not is_systemd_unit)
+        )
         parents = (own, top) if may_use_own and own != top else (top,)
         for parent in parents:
             try:

@@ -60,7 +60,11 @@ def enter_own() -> None:
     os.setsid()
     os.environ[_OWN_MOUNTS_VARIABLE] = str(os.getpid())
     syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
-    syscalls.mount("proc", "/proc", "proc", syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC)
+    _mount_proc("/proc")
+
+
+def _mount_proc(target: str) -> None:
+    syscalls.mount("proc", target, "proc", syscalls.MS_NOSUID_NODEV_NOEXEC)
 
 
 def _can_reenter_pid_namespace() -> bool:
@@ -84,6 +88,9 @@ def why_unavailable() -> str:
             enter_own()
             syscalls.unshare(syscalls.CLONE_NEWUTS | syscalls.CLONE_NEWIPC)
             syscalls.set_hostname("orchestra-probe")
+            if not syscalls.is_host_root():
+                # A system container without nesting forbids this, except perhaps at /proc itself.
+                _mount_proc("/dev")
             os.write(write, b"+")
         except OSError as error:
             os.write(write, (error.strerror or str(error)).encode())
@@ -133,8 +140,8 @@ def make_shared(
     kinds = [kind for kind, wanted in zip(_ALL_KINDS, is_own, strict=True) if wanted]
     if not kinds:
         return []
-    # Only the host's root can do this without a fork. Root in a user namespace could not return to the
-    # host's namespaces afterwards.
+    # Only the host's root can do this without a fork. Root in a user namespace may be unable to return to
+    # the machine's namespaces afterwards.
     if users is None and syscalls.is_host_root():
         return _make_in_process(kinds, request, spare.take() if kinds == _ALL_KINDS else [])
     return _make_by_fork(kinds, request, users)
@@ -209,6 +216,10 @@ def _make_by_fork(
             os.close(done_w)
             if users is not None:
                 users.become_root()
+            elif os.statvfs("/proc/sys").f_flag & os.ST_RDONLY:
+                # LXC makes all sysctls but the network's read-only, including those of a pod's IPC namespace.
+                syscalls.unshare(syscalls.CLONE_NEWNS)
+                _mount_proc("/proc")
             _enter_new(kinds, request)
             os.write(ready_w, b"+")
             os.read(done_r, 1)

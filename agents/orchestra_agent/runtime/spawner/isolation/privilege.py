@@ -168,6 +168,10 @@ def _switch_user(security: SecuritySettings) -> int:
         # An unprivileged user namespace that maps only one uid and gid denies setgroups: user_namespaces(7).
         if _read("/proc/self/setgroups") != b"deny\n":
             raise
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        raise _unmapped(f"group {max(group, *groups, 0)}") from None
     try:
         os.setresgid(group, group, group)
         if user is not None:
@@ -180,13 +184,22 @@ def _switch_user(security: SecuritySettings) -> int:
         if error.errno != errno.EINVAL:
             raise
         # EINVAL means that the user namespace has no such id.
-        raise _not_root(user) from None
+        has_one_id = _read("/proc/self/uid_map").split()[2:] == [b"1"]
+        raise (_not_root(user) if has_one_id else _unmapped(f"user {user} or group {group}")) from None
     return user or 0
 
 
 def _not_root(user: int | None) -> PermissionError:
     return PermissionError(
         errno.EPERM, f"this node's agent is not root and cannot run containers as user {user}"
+    )
+
+
+def _unmapped(ids: str) -> PermissionError:
+    return PermissionError(
+        errno.EPERM,
+        f"this node has no {ids}: use a lower id, or give the node more ids (rootless: /etc/subuid and "
+        "/etc/subgid; Proxmox: lxc.idmap; Incus: security.idmap.size)",
     )
 
 

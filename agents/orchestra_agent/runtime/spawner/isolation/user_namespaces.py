@@ -174,7 +174,8 @@ def receive_mount_namespace(channel: socket.socket) -> int:
 def why_unavailable(tmpfs_directory: str, data_directory: str) -> str:
     """Returns why pods cannot have user namespaces, or "". It tests ID-mapped mounts of both directories."""
     if not syscalls.is_host_root():
-        return "this node's agent is not the machine's root"
+        # Root in a system container may not map the ids of the host's file systems, however many ids it has.
+        return "this node's agent is not root, or runs in an unprivileged container: use another node"
     try:
         namespace = _create_namespace(id_ranges.FIRST)
     except OSError as error:

@@ -6,6 +6,7 @@ A `dev` is the path of a directory that will be a container's /dev.
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 
@@ -34,6 +35,9 @@ def add_links(dev: str) -> None:
 
 def make_devices(dev: str) -> None:
     """Creates the standard devices and links in a directory, which takes privilege. Raises: OSError."""
+    if not syscalls.is_host_root():
+        # Incus can emulate mknod(2), but no device opens on a file system that a user namespace has mounted.
+        raise PermissionError(errno.EPERM, "only the host's root creates devices")
     for name, numbers in DEVICES.items():
         os.mknod(f"{dev}/{name}", stat.S_IFCHR | 0o666, os.makedev(*numbers))
         os.chmod(f"{dev}/{name}", 0o666)

@@ -35,6 +35,12 @@ MS_STRICTATIME = 0x1000000
 MS_NOSUID_NODEV_NOEXEC = MS_NOSUID | MS_NODEV | MS_NOEXEC
 MNT_DETACH = 0x2
 
+# Bits in a mask of capabilities.
+CAP_NET_ADMIN = 1 << 12
+CAP_SYS_ADMIN = 1 << 21
+CAP_SYS_RESOURCE = 1 << 24
+
+_NS_GET_USERNS = 0xB701
 _MCL_CURRENT = 1
 _MCL_ONFAULT = 4
 _PR_SET_PDEATHSIG = 1
@@ -101,11 +107,37 @@ def _check(result: int, what: str) -> None:
 
 
 def is_host_root() -> bool:
-    """Whether this process is root on the host, not only in a user namespace."""
+    """Whether this process is root in the initial user namespace, which root in a system container is not.
+
+    Use it for what has no namespace, such as device files, trusted.* attributes and the kernel's limits.
+    """
     if os.geteuid() != 0:
         return False
     with open("/proc/self/uid_map", "rb") as ranges:
-        return ranges.readline().split()[:2] == [b"0", b"0"]
+        return ranges.read().split() == [b"0", b"0", b"4294967295"]
+
+
+def owns_namespace(kind: str, capabilities: int = CAP_SYS_ADMIN) -> bool:
+    """Whether this process is root, with `capabilities`, over its namespace /proc/self/ns/KIND."""
+    if is_host_root():
+        return True
+    if os.geteuid() != 0 or effective_capabilities() & capabilities != capabilities:
+        return False
+    namespace = os.open(f"/proc/self/ns/{kind}", os.O_RDONLY | os.O_CLOEXEC)
+    # This fails if the owner is a user namespace above this process's. Source: ioctl_ns(2).
+    owner = _libc.ioctl(namespace, _NS_GET_USERNS)
+    os.close(namespace)
+    if owner < 0:
+        return False
+    os.close(owner)
+    return True
+
+
+def effective_capabilities() -> int:
+    """Returns the mask of the capabilities 0 to 31 that this thread has in its user namespace."""
+    sets = ctypes.create_string_buffer(24)
+    _check(_libc.capget(struct.pack("<Ii", _CAPABILITY_VERSION_3, 0), sets), "capget")
+    return int.from_bytes(sets.raw[:4], "little")
 
 
 def advise(start: int, length: int, advice: int) -> None:
