@@ -26,7 +26,7 @@ def own_clock_findings(facts: MachineFacts, is_master: bool) -> Iterator[Finding
     if facts.system_age_seconds < -_BEHIND_FILES_SECONDS_MAX:
         behind = human_duration(-facts.system_age_seconds)
         yield _finding(facts, f"the clock is {behind} behind the date of the machine's own files")
-    elif is_master and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:
+    elif is_master and not facts.is_container and {"NTP=no", "NTPSynchronized=no"} <= facts.time_settings:
         yield _finding(facts, "nothing keeps the clock right, and masters' clocks should agree")
 
 
@@ -66,6 +66,8 @@ def clock_skew_findings(
 
 def _finding(facts: MachineFacts, problem: str) -> Finding:
     """Returns a warning about a clock, with the remedy that suits the machine's NTP settings."""
+    if facts.is_container:
+        return Finding(problem, "run an NTP client on the container's host", is_fatal=False)
     if {"CanNTP=yes", "NTP=no"} <= facts.time_settings:
         return Finding(problem, f"switch NTP on: `{_SET_NTP}`", is_fatal=False, fix=_SET_NTP)
     if "NTP=yes" in facts.time_settings:

@@ -55,6 +55,10 @@ class MachineFacts:
     # The architecture of the user space. It differs from the kernel's if a 64-bit kernel runs a 32-bit
     # system.
     user_arch: str = ""
+    # Whether the machine is a system container, whose kernel, modules and clock are its host's.
+    is_container: bool = False
+    # Whether that container may not run containers. Only root can find this out.
+    lacks_nesting: bool = False
     # The C library: "glibc" or "musl".
     libc: str = ""
     libc_version: tuple[int, ...] = ()
@@ -177,6 +181,8 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         system=system,
         kernel_arch=kernel_arch,
         user_arch=_user_arch(joined("elf"), kernel_arch),
+        is_container=bool(lines["container"]),
+        lacks_nesting=bool(lines["no_nesting"]),
         libc=_libc_name(libc),
         libc_version=_version(libc),
         python=python,

@@ -40,6 +40,10 @@ def mirror_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Fi
     """Yields what keeps a machine from holding copies of mirrored volumes."""
     if AGENT not in purpose.roles:
         return
+    if facts.is_container:
+        problem = f"a container cannot use DRBD, {_CONSEQUENCE}"
+        yield Finding(problem, "use a virtual machine, or the StorageClass `replicated`", is_fatal=False)
+        return
     yield from _program_findings(facts)
     yield from _module_findings(facts)
     if "version" in facts.drbd_conflicts:

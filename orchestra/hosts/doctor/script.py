@@ -71,6 +71,18 @@ awk 'FILENAME ~ /tcp/ && $4 == "0A" { print "port tcp", $2 }
     FILENAME ~ /udp/ && $4 == "07" { print "port udp", $2 }' /proc/net/tcp* /proc/net/udp /proc/net/udp?
 ss -Hlntup | head -n 1000 | each socket
 
+# A system container. Without nesting, it may not mount a /proc for each of its own containers.
+container=
+if grep -q '^lxc' /run/systemd/container ||
+    awk '$1 == 0 && $2 > 0 && $3 > 1' /proc/self/uid_map | grep -q .; then
+    container=yes
+    say container yes
+    [ "$(id -u)" = 0 ] && has unshare && ! unshare -m mount -n -t proc proc /dev && say no_nesting yes
+    # The host loads modules on demand, and only an attempt by root can show that it has none for WireGuard.
+    [ "$(id -u)" = 0 ] && has ip && has unshare && ! unshare -n ip link add trial type wireguard ||
+        say wireguard kernel
+fi
+
 # The kernel: its cgroup controllers, its command line, and the modules that pod networking needs.
 grep -E '^[^ ]+ [^ ]+ cgroup2? ' /proc/mounts | while read -r _ point kind options _; do
     [ -e "$point/cgroup.procs" ] || continue
@@ -84,7 +96,7 @@ for file in /boot/firmware/current/cmdline.txt /boot/firmware/cmdline.txt /boot/
     each boot_line <"$file"
     break
 done
-if has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
+if [ -z "$container" ] && has modprobe && [ -e "/lib/modules/$(uname -r)/modules.dep" ]; then
     module() { [ -d "/sys/module/$1" ] || modprobe -n "$1" >/dev/null; }
     for name in veth bridge nf_tables vxlan nfnetlink_queue; do
         module "$name" || say no_module "$name"

@@ -22,7 +22,9 @@ def implementation_findings(facts: MachineFacts, *, has_wireguard_go: bool) -> I
     if not facts.has_tun:
         yield Finding(
             "the kernel has no WireGuard, and wireguard-go needs /dev/net/tun, which is missing",
-            "run `modprobe tun`; if this is a container, give it that device",
+            "run `modprobe wireguard` on the container's host"
+            if facts.is_container
+            else "run `modprobe tun`; if this is a container, give it that device",
             is_fatal=True,
         )
     elif not has_wireguard_go:

@@ -31,12 +31,11 @@ def _cover_ids(*, is_equipped: bool) -> None:
         os.chmod("/dev/net/tun", 0o666)
 
 
-if __name__ == "__main__":
+def open_paths() -> None:
+    """Enters a mount namespace in which all users reach the checkout, Python and the working directory."""
     os.umask(0o022)
     syscalls.unshare(syscalls.CLONE_NEWNS)
     syscalls.mount("", "/", "", syscalls.MS_SLAVE | syscalls.MS_REC)
-    command = sys.argv[1 + (sys.argv[1] == "--equipped") :]
-    _cover_ids(is_equipped=sys.argv[1] == "--equipped")
     here, checkout = Path.cwd(), Path(__file__).parents[3]
     needed = (here, checkout / "agents", checkout / "orchestra", Path(sys.prefix), Path(sys.base_prefix))
     for path, descriptor in {path: os.open(path, os.O_PATH) for path in needed}.items():
@@ -47,7 +46,13 @@ if __name__ == "__main__":
             path.mkdir(parents=True)
             syscalls.mount(f"/proc/self/fd/{descriptor}", str(path), "", syscalls.MS_BIND)
     os.chdir(here)
+
+
+if __name__ == "__main__":
+    open_paths()
+    command = sys.argv[1 + (sys.argv[1] == "--equipped") :]
+    _cover_ids(is_equipped=sys.argv[1] == "--equipped")
     os.setgroups([])
     os.setgid(NOBODY)
     os.setuid(NOBODY)
-    os.execve(command[0], command, os.environ | {"HOME": str(here)})
+    os.execve(command[0], command, os.environ | {"HOME": os.getcwd()})

@@ -9,6 +9,7 @@ A UDP flow is stale if it leads to an endpoint that its frontend no longer has.
 
 import asyncio
 import contextlib
+import errno
 import os
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -34,8 +35,7 @@ from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 
 log = get_logger("agent.network")
 
-# A sync yields to the event loop after computing the rules of this many owners. An agent that is not the
-# host's root also limits each transaction to this many owners.
+# A sync yields to the event loop after computing the rules of this many owners.
 _OWNERS_PER_BATCH: Final = 100
 # The first and the longest delay before a failed sync is retried.
 _RETRY_MIN_MS: Final = 200
@@ -109,6 +109,9 @@ class KernelServices:
         self._changed_udp: dict[NatFrontend, set[Address]] = {}
         # Wakes `delete_stale_dns_flows`.
         self._dns_changed = asyncio.Event()
+        # 0 means no limit. Only the host's root can enlarge nft's socket buffer, which has to hold a whole
+        # transaction. For other agents, this is halved until a transaction fits.
+        self._owners_per_transaction = 0 if is_host_root() else _OWNERS_PER_BATCH
         # Held during a sync, and by all other code that replaces `_layout` or `_rules`.
         self._lock = asyncio.Lock()
         # Wakes `run`.
@@ -250,24 +253,30 @@ class KernelServices:
         # The second attempt is for kernels without CONFIG_NF_CONNTRACK_TIMEOUT. It leaves out the `ct
         # timeout` object, which makes a flow expire quickly if the endpoint does not answer its TCP SYN.
         for with_timeouts in (True, False):
-            # The new tables get a chain with this random name and one rule. `_are_tables_damaged` looks for
-            # that rule, to tell whether the tables are still the ones written here.
-            epoch = f"epoch_{os.urandom(6).hex()}"
-            self._rules = Ruleset(layout, epoch, with_timeouts=with_timeouts)
-            self._was_modified_externally = False
-            self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
-            self._dirty.update(("", key) for key in self._catalog.exposure.host_ports)
-            if not (error := await self._commit(self._rules)):
+            error = await self._replace_tables(layout, with_timeouts=with_timeouts)
+            while os.strerror(errno.EMSGSIZE) in error and self._owners_per_transaction > 1:
+                self._owners_per_transaction //= 2
+                error = await self._replace_tables(layout, with_timeouts=with_timeouts)
+            if not error:
                 return ""
         log.warning("cannot write the node's nftables rules", why=error)
         self._rules = None
         return error
 
+    async def _replace_tables(self, layout: NetworkLayout, *, with_timeouts: bool) -> str:
+        # The new tables get a chain with this random name and one rule. `_are_tables_damaged` looks for that
+        # rule, to tell whether the tables are still the ones written here.
+        epoch = f"epoch_{os.urandom(6).hex()}"
+        self._rules = Ruleset(layout, epoch, with_timeouts=with_timeouts)
+        self._was_modified_externally = False
+        self._dirty = {*self._catalog.service_keys(), *self._extra_frontends}
+        self._dirty.update(("", key) for key in self._catalog.exposure.host_ports)
+        return await self._commit(self._rules)
+
     async def _commit(self, rules: Ruleset) -> str:
         """Commits the changes of all dirty owners. Returns the error, or ""."""
         owners, self._dirty = list(self._dirty), set()
-        # Only the host's root can enlarge nft's socket buffer, which has to hold a whole transaction.
-        batch_size = len(owners) + 1 if is_host_root() else _OWNERS_PER_BATCH
+        batch_size = self._owners_per_transaction or len(owners) + 1
         # Commit once even without dirty owners: new tables or changed node addresses may have to be written.
         for first in range(0, max(len(owners), 1), batch_size):
             if error := await self._commit_batch(rules, owners[first : first + batch_size]):

@@ -76,6 +76,8 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("port tcp 00:1B9E", MachinePurpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
         ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
+        ("container yes\ntime CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, ""),
+        ("container yes\ntime CanNTP=yes\ntime NTP=no\nwritten 999999", BOTH, "on the container's host"),
         ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
         ("iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited", NODE, ""),
     ],
