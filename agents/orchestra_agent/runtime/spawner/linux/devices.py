@@ -23,6 +23,8 @@ _LINKS = {
 # The mount options of a container's /dev/pts.
 DEVPTS_OPTIONS = "newinstance,ptmxmode=0666,mode=0620"
 _DIRECTORIES = ("pts", "shm", "mqueue")
+# The folders of a system container's manager. They hold no devices, and the first has a whole /proc and /sys.
+_MANAGER_DIRECTORIES = (".lxc", ".lxd-mounts", ".incus-mounts")
 
 
 def add_links(dev: str) -> None:
@@ -80,7 +82,7 @@ def node_devices() -> list[str]:
 
     Symbolic links are left out.
     """
-    standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, "console"}
+    standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, *_MANAGER_DIRECTORIES, "console"}
     return [
         entry.path
         for entry in os.scandir("/dev")
@@ -95,6 +97,8 @@ def copy_node_devices(root: str, folder: str = "/dev") -> None:
     Where that is not permitted, they are bind-mounted.
     """
     for entry in os.scandir(folder):
+        if entry.name in _MANAGER_DIRECTORIES:
+            continue
         target = root + entry.path
         try:
             status = entry.stat(follow_symlinks=False)
