@@ -108,17 +108,17 @@ async def examine_hosts(
 
 def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
     """Yields the problems that keep Orchestra from being installed on a host."""
-    if dns_subdomain(host.name):
-        remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
-        yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
-    facts = host.facts
-    if facts.lacks_nesting and AGENT in host.purpose.roles:
+    if host.facts.lacks_nesting and AGENT in host.purpose.roles:
         yield Finding(
             "this system container may not nest containers, so containers with an image do not start",
             "run `incus config set NAME security.nesting=true` on its host "
             "(Proxmox: `pct set ID --features nesting=1`), and restart it",
             is_fatal=False,
         )
+    if dns_subdomain(host.name):
+        remedy = "give it a `name` in the inventory, of lower-case letters, digits and hyphens"
+        yield Finding(f'"{host.name}" cannot be the name of a node', remedy, is_fatal=True)
+    facts = host.facts
     if facts.python_version < OLDEST_PYTHON and not can_download_python(
         facts.user_arch, facts.libc, facts.libc_version
     ):

@@ -91,6 +91,25 @@ def test_v1_has_a_group_for_each_controller_below_the_agents_own(tmp_path: Path)
     assert len(groups.join_files("pod/main.1")) == 4
 
 
+@pytest.mark.parametrize(
+    ("own", "may_use_top", "is_delegated", "is_in_container", "expected"),
+    [
+        ("/system.slice/orchestra-agent.service", True, False, False, False),
+        ("/system.slice/orchestra-agent.service", True, False, True, False),
+        ("/system.slice/orchestra-agent.service", True, True, True, True),
+        ("/user.slice/session-1.scope", False, False, True, True),
+        ("", True, False, True, True),
+    ],
+)
+def test_pods_stay_out_of_a_unit_of_systemd_in_a_container_too(
+    own: str, may_use_top: bool, is_delegated: bool, is_in_container: bool, expected: bool
+) -> None:
+    found = cgroupfs.may_use_own_group(
+        own, may_use_top=may_use_top, is_delegated=is_delegated, is_in_container=is_in_container
+    )
+    assert found == expected
+
+
 def test_v2_has_one_group(tmp_path: Path) -> None:
     groups = Cgroups.create(TAG, second_version(tmp_path))
     assert (groups.version, groups.missing, groups.missing_controllers) == (2, "", [])

@@ -195,6 +195,13 @@ def is_delegated(group: str) -> bool:
     return False
 
 
+def may_use_own_group(own: str, *, may_use_top: bool, is_delegated: bool, is_in_container: bool) -> bool:
+    """Whether the node's cgroup of v2 belongs below the agent's cgroup `own`, instead of at the top."""
+    # A system container has its own systemd, which manages the cgroups of its units as on any machine.
+    is_systemd_unit = own.endswith((".service", ".scope"))
+    return not may_use_top or is_delegated or (is_in_container and not is_systemd_unit)
+
+
 def move_to_leaf(group: str) -> None:
     """Moves a cgroup's processes into a child of it. Only then may its children have controllers.
 

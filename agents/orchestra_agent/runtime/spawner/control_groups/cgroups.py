@@ -132,11 +132,11 @@ class Cgroups(Serializable):
         # Every cgroup except the machine's root cgroup has cgroup.type. So if `top` has it, this process sees
         # only a subtree, as in a container.
         is_in_container = os.path.exists(f"{top}/cgroup.type")
-        # A system container has its own systemd, which manages the cgroups of its units as on any machine.
-        is_systemd_unit = own.endswith((".service", ".scope"))
-        may_use_top = os.geteuid() == 0 and os.access(top, os.W_OK)
-        may_use_own = (
-            not may_use_top or cgroupfs.is_delegated(own) or (is_in_container and not is_systemd_unit)
+        may_use_own = cgroupfs.may_use_own_group(
+            own,
+            may_use_top=os.geteuid() == 0 and os.access(top, os.W_OK),
+            is_delegated=cgroupfs.is_delegated(own),
+            is_in_container=is_in_container,
         )
         parents = (own, top) if may_use_own and own != top else (top,)
         for parent in parents:
