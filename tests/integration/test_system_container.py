@@ -182,7 +182,7 @@ def test_the_checks_know_a_container_and_whether_it_may_nest(inside: list[str]) 
     ],
 )
 def test_root_owns_only_the_namespaces_of_its_user_namespace(inside: list[str], unshare: str, owned: str):
-    program = "from orchestra_agent.node.user_ids import *; print(owns_network(), owns_mounts())"
+    program = "from orchestra_agent.node.user_ids import *; print(owns_network(), syscalls.owns_mounts())"
     assert run(*inside, *unshare.split(), sys.executable, "-P", "-c", program).strip() == owned
     if unshare.startswith("unshare"):
         assert run(*unshare.split(), sys.executable, "-P", "-c", program).strip() == owned

@@ -2,7 +2,7 @@
 
 A rootless agent enters a user namespace in which it is root. So `os.geteuid()` does not show whether root has
 started the agent; `host_uid` does. If the machine is a system container, even its root lacks some ids and
-privileges. So ask for the one that is needed: `has_uid`, `owns_network`, `owns_mounts`, or `is_host_root`.
+privileges. So ask for the one that is needed: `has_uid`, `owns_network`, or a check in `syscalls`.
 """
 
 import os
@@ -67,12 +67,6 @@ def is_container_root() -> bool:
 def owns_network() -> bool:
     """Whether the agent may configure the machine's devices, routes and nftables."""
     return syscalls.owns_namespace("net", syscalls.CAP_NET_ADMIN | syscalls.CAP_SYS_ADMIN)
-
-
-def owns_mounts() -> bool:
-    """Whether the agent may mount on the machine, and its spawner can reach those mounts through /proc."""
-    # Unless the spawner owns the PID namespace, it makes its own, in which the agent is not visible.
-    return syscalls.owns_namespace("mnt") and syscalls.owns_namespace("pid")
 
 
 def parse_id_map(text: str) -> list[range]:

@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.log import get_logger
-from orchestra_agent.node.user_ids import owns_mounts
 from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
@@ -53,6 +52,7 @@ from orchestra_agent.runtime.contract import (
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
 from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
+from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol import replies, request_parts, requests

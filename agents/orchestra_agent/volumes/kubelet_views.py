@@ -15,7 +15,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.node.kubelet_root import STANDARD_ROOT, KubeletRoot, is_standard
-from orchestra_agent.node.user_ids import owns_mounts
+from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
 from orchestra_agent.volumes.view_mounts import View, mount_views, remove_views
 
 log = get_logger("agent.volumes")

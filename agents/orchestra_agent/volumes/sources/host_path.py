@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.pb import core
-from orchestra_agent.node.user_ids import owns_mounts
 from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
 from orchestra_agent.volumes.failures import VolumeFailure
 
 # For each type of hostPath: the check of its file mode, and the description for an error message.

@@ -133,6 +133,12 @@ def owns_namespace(kind: str, capabilities: int = CAP_SYS_ADMIN) -> bool:
     return True
 
 
+def owns_mounts() -> bool:
+    """Whether the agent may mount on the machine, and its spawner can reach those mounts through /proc."""
+    # Unless the spawner owns the PID namespace, it makes its own, in which the agent is not visible.
+    return owns_namespace("mnt") and owns_namespace("pid")
+
+
 def effective_capabilities() -> int:
     """Returns the mask of the capabilities 0 to 31 that this thread has in its user namespace."""
     sets = ctypes.create_string_buffer(24)
