@@ -86,6 +86,8 @@ def test_a_strange_answer_is_an_error(output: str) -> None:
         ("port tcp 00:1B9E", MachinePurpose(flags={MASTER: {"listen": "[::]:8080"}}), ""),
         ("time CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, "set-ntp"),
         ("time NTP=no\ntime NTPSynchronized=yes", BOTH, ""),
+        ("container yes\ntime CanNTP=yes\ntime NTP=no\ntime NTPSynchronized=no", BOTH, ""),
+        ("container yes\ntime CanNTP=yes\ntime NTP=no\nwritten 999999", BOTH, "on the container's host"),
         ("disk 4096 999999 999999 0 0 btrfs,rw / /var/lib/orchestra", BOTH, ""),
         (agent_disk("overlay,rw"), NODE, "is on overlay, so what containers write"),
         (agent_disk("overlay,rw"), MachinePurpose(frozenset([MASTER])), ""),

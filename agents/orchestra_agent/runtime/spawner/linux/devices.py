@@ -6,6 +6,7 @@ A `dev` is the path of a directory that will be a container's /dev.
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 
@@ -22,6 +23,8 @@ _LINKS = {
 # The mount options of a container's /dev/pts.
 DEVPTS_OPTIONS = "newinstance,ptmxmode=0666,mode=0620"
 _DIRECTORIES = ("pts", "shm", "mqueue")
+# The folders of a system container's manager. They hold no devices, and the first has a whole /proc and /sys.
+_MANAGER_DIRECTORIES = (".lxc", ".lxd-mounts", ".incus-mounts")
 
 
 def add_links(dev: str) -> None:
@@ -34,6 +37,9 @@ def add_links(dev: str) -> None:
 
 def make_devices(dev: str) -> None:
     """Creates the standard devices and links in a directory, which takes privilege. Raises: OSError."""
+    if not syscalls.is_host_root():
+        # Incus can emulate mknod(2), but no device opens on a file system that a user namespace has mounted.
+        raise PermissionError(errno.EPERM, "only the host's root creates devices")
     for name, numbers in DEVICES.items():
         os.mknod(f"{dev}/{name}", stat.S_IFCHR | 0o666, os.makedev(*numbers))
         os.chmod(f"{dev}/{name}", 0o666)
@@ -76,7 +82,7 @@ def node_devices() -> list[str]:
 
     Symbolic links are left out.
     """
-    standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, "console"}
+    standard_names = {*DEVICES, *_LINKS, *_DIRECTORIES, *_MANAGER_DIRECTORIES, "console"}
     return [
         entry.path
         for entry in os.scandir("/dev")
@@ -91,6 +97,8 @@ def copy_node_devices(root: str, folder: str = "/dev") -> None:
     Where that is not permitted, they are bind-mounted.
     """
     for entry in os.scandir(folder):
+        if entry.name in _MANAGER_DIRECTORIES:
+            continue
         target = root + entry.path
         try:
             status = entry.stat(follow_symlinks=False)
