@@ -22,7 +22,7 @@ def code_of(revision: str) -> Path:
 
     Generating and compiling it takes several seconds, so the folder is kept in the tools' cache.
     """
-    commit = _commit_of(revision)
+    commit = commit_of(revision)
     generator = installed_version("grpcio-tools")
     folder = TOOLS / "released" / f"{commit[:8]}-{sys.implementation.cache_tag}-protoc-{generator}"
     folder.parent.mkdir(parents=True, exist_ok=True)
@@ -35,7 +35,7 @@ def code_of(revision: str) -> Path:
     return folder
 
 
-def _commit_of(revision: str) -> str:
+def commit_of(revision: str) -> str:
     """Returns the commit's hash. A branch name cannot be the cache's key, because the branch moves."""
     command = ["git", "rev-parse", "--verify", f"{revision}^{{commit}}"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

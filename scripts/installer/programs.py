@@ -90,6 +90,14 @@ DEBIAN = {
         "conntrack": "conntrack",
     },
     "ssh": {"ssh": "openssh-client", "sshd": "openssh-server", "sudo": "sudo", "tcsh": "tcsh"},
+    "systems": {
+        "mmdebstrap": "mmdebstrap",
+        # mmdebstrap asks it whether this machine runs programs for i386.
+        "arch-test": "arch-test",
+        "ip": "iproute2",
+        "busybox": "busybox-static",
+        "pg_ctlcluster": "postgresql",
+    },
     "vm": {
         "qemu-system-x86_64": "qemu-system-x86",
         "mmdebstrap": "mmdebstrap",

@@ -30,14 +30,22 @@ class _Records(BaseResolver):
 
 
 @contextlib.contextmanager
-def serving_names(network: SiteNetwork, records: Mapping[str, Sequence[str]]) -> Iterator[None]:
-    """Answers at ADDRESS with the addresses that `records` has at that moment, or else with SERVFAIL."""
-    with network.entered(CENTRE):
-        run_with_input(["ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"], "")
-        server = DNSServer(_Records(records), ADDRESS, logger=DNSLogger(logf=lambda line: None))
+def name_server(address: str, records: Mapping[str, Sequence[str]]) -> Iterator[None]:
+    """Answers at an address of this thread's network with what `records` has, or else with SERVFAIL."""
+    server = DNSServer(_Records(records), address, logger=DNSLogger(logf=lambda line: None))
     server.start_thread()
     try:
         yield
     finally:
         server.stop()
         server.server.server_close()
+
+
+@contextlib.contextmanager
+def serving_names(network: SiteNetwork, records: Mapping[str, Sequence[str]]) -> Iterator[None]:
+    """Answers at ADDRESS with the addresses that `records` has at that moment, or else with SERVFAIL."""
+    with contextlib.ExitStack() as serving:
+        with network.entered(CENTRE):
+            run_with_input(["ip", "address", "replace", f"{ADDRESS}/32", "dev", "lo"], "")
+            serving.enter_context(name_server(ADDRESS, records))
+        yield

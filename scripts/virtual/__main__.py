@@ -17,16 +17,15 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from orchestra.base.errors import OrchestraError
 from scripts.harness.own_network import own_network
 from scripts.harness.tour import Failed, expect
+from scripts.harness.walking import walk
 from scripts.installer.programs import ROOT
 from scripts.virtual import (
     arm_image,
@@ -44,26 +43,6 @@ from scripts.virtual.mirror_cluster import MirrorCluster, keep_logs, mirror_clus
 from scripts.virtual.mirror_faults import scenario as mirror_faults
 from scripts.virtual.mirror_steps import operations, recovery
 from scripts.virtual.steps import STEPS
-
-T = TypeVar("T")
-
-
-def walk(machine: T, steps: Sequence[Callable[[T], str]], how: str) -> bool:
-    """Stops at the first step that fails. Returns whether none did."""
-    began = time.monotonic()
-    for step in steps:
-        start = time.monotonic()
-        try:
-            output = step(machine)
-            mark = "ok"
-        except (Failed, subprocess.SubprocessError, OSError) as failure:
-            output = str(failure)
-            mark = "FAILED"
-        print(f"{time.monotonic() - start:5.0f}s  {mark}  {step.__doc__}: {output}", flush=True)
-        if mark != "ok":
-            return False
-    print(f"{time.monotonic() - began:5.0f}s  all steps succeeded ({how})")
-    return True
 
 
 def _fleet(folder: Path, options: argparse.Namespace) -> bool:

@@ -1,5 +1,6 @@
 """Builds a minimal Debian 13 from this machine's apt mirror, once: a disk, a kernel and its initrd."""
 
+import fcntl
 import hashlib
 import os
 import shutil
@@ -49,25 +50,27 @@ def image() -> Path:
     return cached("amd64", (PACKAGES, FILES, HOOKS), _build)
 
 
-def cached(name: str, recipe: object, build: Callable[[Path], Path]) -> Path:
+def cached(name: str, recipe: object, build: Callable[[Path], Path], suite: str = SUITE) -> Path:
     """The folder that `build` makes in an empty one. It is built again when the recipe changes."""
-    folder = TOOLS / f"{SUITE}-{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
-    if not folder.exists():
-        expect(os.geteuid() == 0, "only root can build the image of Debian")
-        print(f"vm: building {folder.name} (once)", file=sys.stderr)
-        TOOLS.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            build(Path(work)).rename(folder)
+    folder = TOOLS / f"{suite}-{name}-{hashlib.sha256(repr(recipe).encode()).hexdigest()[:12]}"
+    TOOLS.mkdir(parents=True, exist_ok=True)
+    with (TOOLS / f"{folder.name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            expect(os.geteuid() == 0, "only root can build the image of Debian")
+            print(f"building {folder} (once)", file=sys.stderr)
+            with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+                build(Path(work)).rename(folder)
     return folder
 
 
-def bootstrap(root: Path, *options: str) -> None:
+def bootstrap(root: Path, *options: str, suite: str = SUITE) -> None:
     """Has mmdebstrap fill a new folder. It keeps apt's state there, so this machine's stays as it is."""
     # What reaches the mirror from this machine, such as a proxy, is needed for the image too.
     settings = run("apt-config", "dump", "Acquire").splitlines()
     proxies = [f"--aptopt={line}" for line in settings if _is_about_mirror(line)]
     # In a namespace of its own, a build that is interrupted leaves no mount in the folder that is then removed.
-    run("nice", "unshare", "--mount", "mmdebstrap", *options, *proxies, SUITE, str(root), mirror())
+    run("nice", "unshare", "--mount", "mmdebstrap", *options, *proxies, suite, str(root), mirror())
 
 
 def make_disk(folder: Path, disk: Path, size: str) -> None:

@@ -11,9 +11,11 @@ The machines mount it at MOUNT_POINT. It has what a user's machine would downloa
 import asyncio
 import hashlib
 import json
+import re
 import shutil
 import sys
 import urllib.request
+from collections.abc import Sequence
 from pathlib import Path
 
 from orchestra.hosts.debian.archive import DebianArchive
@@ -23,7 +25,7 @@ from orchestra.images.workspace import open_workspace
 from scripts.harness.tour import expect
 from scripts.installer.programs import ROOT
 from scripts.virtual.image import SUITE, bootstrap, cached, make_disk, mirror, run
-from tests.images import busybox, layer, with_libraries
+from tests.images import Link, layer
 
 MOUNT_POINT = "/srv/supplies"
 POSTGRES_IMAGE = "shop-postgres:1"
@@ -35,7 +37,7 @@ SETTINGS = {
 }
 DEBIAN_13 = HostPlatform("x86_64", "glibc", (2, 41), (3, 13))
 # As in the public image: root prepares the volume, and the user postgres creates and serves the database.
-_ENTRYPOINT = """#!/bin/sh -e
+POSTGRES_ENTRYPOINT = """#!/bin/sh -e
 if [ "$(id -u)" = 0 ]; then
     chown postgres:postgres "$PGDATA" && chmod 700 "$PGDATA"
     exec /usr/bin/setpriv --reuid postgres --regid postgres --clear-groups "$0" "$@"
@@ -43,6 +45,7 @@ fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
     echo "$POSTGRES_PASSWORD" >/tmp/password
     initdb --pwfile /tmp/password --no-locale
+    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
 fi
 exec "$@"
 """
@@ -50,7 +53,7 @@ exec "$@"
 
 def supplies() -> Path:
     """Returns the disk. It is built again when Orchestra's requirements change."""
-    recipe = (running_source().requirements, _ENTRYPOINT)
+    recipe = (running_source().requirements, POSTGRES_ENTRYPOINT)
     return cached("supplies", recipe, _build) / "disk"
 
 
@@ -61,7 +64,7 @@ def _build(work: Path) -> Path:
     download = [sys.executable, "-m", "pip", "download", "--only-binary=:all:", "--python-version=3.13"]
     run(*download, *platforms, f"--dest={files}/wheels", *running_source().requirements)
     asyncio.run(_add_haproxy_mirror(files, work / "cache"))
-    _add_postgres_image(files / "postgres.tar")
+    write_postgres_image(files / "postgres.tar")
     (work / "built").mkdir()
     make_disk(files, work / "built/disk", "1G")
     return work / "built"
@@ -97,26 +100,40 @@ async def _add_haproxy_mirror(files: Path, cache: Path) -> None:
         await asyncio.to_thread(urllib.request.urlretrieve, url + path, target)
 
 
-def _add_postgres_image(archive: Path) -> None:
-    """Writes the image in the format of `docker save`."""
-    versions = sorted(Path("/usr/lib/postgresql").glob("*/bin/postgres"))
+def _with_libraries(root: Path, paths: Sequence[str]) -> dict[str, Path]:
+    """Returns a layer's entries for these files of a root file system, and for the libraries that they load."""
+    libraries = re.findall(r"(/\S+) \(0x", run("chroot", str(root), "ldd", *paths))
+    files = [*paths, *libraries]
+    targets = run("chroot", str(root), "realpath", *files).split()
+    return {path: root / target.lstrip("/") for path, target in zip(files, targets, strict=True)}
+
+
+def write_postgres_image(archive: Path, root: Path = Path("/")) -> None:
+    """Writes an image with the PostgreSQL and BusyBox of a root file system, in the format of `docker save`."""
+    versions = sorted(root.glob("usr/lib/postgresql/*/bin/postgres"))
     expect(versions, "PostgreSQL is not installed: run ./scripts/install vm-install")
-    home = versions[-1].parents[1]
-    programs = [home / "bin" / name for name in ("postgres", "initdb", "psql", "pg_isready")]
-    modules = [home / "lib" / name for name in ("plpgsql.so", "dict_snowball.so")]
-    shared = filter(Path.is_file, Path("/usr/share/postgresql").rglob("*"))
-    entries = with_libraries(*programs, *modules, "/usr/bin/setpriv") | {
-        **{str(path): path for path in shared if "man" not in path.parts},
-        "/usr/share/zoneinfo/UTC": Path("/usr/share/zoneinfo/UTC"),
+    home = f"/{versions[-1].parents[1].relative_to(root)}"
+    programs = [f"{home}/bin/{name}" for name in ("postgres", "initdb", "psql", "pg_isready")]
+    modules = [f"{home}/lib/{name}" for name in ("plpgsql.so", "dict_snowball.so")]
+    shared = filter(Path.is_file, (root / "usr/share/postgresql").rglob("*"))
+    applets = run("chroot", str(root), "busybox", "--list").split()
+    entries = _with_libraries(root, [*programs, *modules, "/usr/bin/setpriv"]) | {
+        **{f"/{path.relative_to(root)}": path for path in shared if "man" not in path.parts},
+        **{f"/bin/{name}": Link("busybox") for name in applets},
+        "/bin/busybox": root / "bin/busybox",
+        "/tmp": (0o1777, 0),
+        "/var/run": Link("/run"),
+        "/usr/share/zoneinfo/UTC": root / "usr/share/zoneinfo/UTC",
         "/etc/passwd": "root:x:0:0::/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n",
         "/etc/group": "root:x:0:\npostgres:x:999:\n",
         "/run/postgresql": (0o775, 999),
         "/var/lib/postgresql/data": (0o700, 999),
-        "/entrypoint.sh": _ENTRYPOINT,
+        "/entrypoint.sh": POSTGRES_ENTRYPOINT,
     }
-    layers = {"busybox.tar": busybox(), "postgres.tar": layer(entries)}
+    layers = {"postgres.tar": layer(entries)}
+    architecture = run("chroot", str(root), "dpkg", "--print-architecture").strip()
     config = {
-        "architecture": "amd64",
+        "architecture": "386" if architecture == "i386" else architecture,
         "os": "linux",
         "config": {
             "Env": [f"PATH={home}/bin:/usr/bin:/bin", "PGDATA=/var/lib/postgresql/data"],

@@ -9,9 +9,9 @@ import time
 from pathlib import Path
 
 from scripts.harness.tour import expect
+from scripts.harness.walking import walk
 from scripts.official.nfs.driver import manifests
 from scripts.official.nfs.site import CLAIM, EXPORT, NODES, SERVER_ADDRESS, SERVER_NODE, Site, until
-from scripts.virtual.__main__ import walk
 from scripts.virtual.image import run
 
 _DATA = {"mountPath": "/data"}

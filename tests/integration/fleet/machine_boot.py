@@ -38,7 +38,7 @@ def mount_devices() -> None:
     mount("tmpfs", "root/dev/shm")
 
 
-def mount_kernel(groups: list[str]) -> None:
+def mount_kernel() -> None:
     """Of the kernel's settings only the network's are the machine's own. The others are read-only."""
     mount("proc", "root/proc")
     bind("root/proc/sys", "root/proc/sys", MS_RDONLY)
@@ -47,6 +47,9 @@ def mount_kernel(groups: list[str]) -> None:
         bind("root/proc/sysrq-trigger", "root/proc/sysrq-trigger", MS_RDONLY)
     bind("boot_id", "root/proc/sys/kernel/random/boot_id", MS_RDONLY)
     mount("sysfs", "root/sys", flags=MS_RDONLY)
+
+
+def mount_groups(groups: list[str]) -> None:
     mount("tmpfs", "root/sys/fs/cgroup", "mode=755")
     for each in groups:
         point, _, group = each.partition("=")
@@ -73,7 +76,8 @@ def main(folder: str, *groups: str) -> None:
     if os.path.exists(hits):
         bind(hits, f"root{hits}")
     mount_devices()
-    mount_kernel(list(groups))
+    mount_kernel()
+    mount_groups(list(groups))
     os.chdir("root")
     syscalls.pivot_root(".", ".")
     syscalls.unmount(".")

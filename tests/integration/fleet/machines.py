@@ -26,7 +26,7 @@ from orchestra_agent.volumes import freezer
 from tests.integration.fleet import machine_boot, machine_files
 from tests.needs import require
 
-_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
+ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
 _NAMESPACES = ("--mount", "--pid", "--uts", "--ipc", "--cgroup")
 # The clock and the kernel's modules belong to the real machine.
 _CONFINED = ("setpriv", "--bounding-set=-sys_time,-sys_module", "--inh-caps=-all")
@@ -58,7 +58,7 @@ def _plug(switch: int, port: str, device: str, lan: int, number: int) -> None:
         _ip(f"link set {port} master switch up")
 
 
-def _within(groups: list[str]) -> list[str]:
+def within(groups: list[str]) -> list[str]:
     """The words before a command that is to run in these control groups."""
     joins = "".join(f"echo 0 >{shlex.quote(group)}/cgroup.procs; " for group in groups)
     return ["sh", "-ec", f'{joins}exec "$@"', "sh", *_CONFINED]
@@ -129,7 +129,7 @@ class Machine:
         undo.callback(shutil.rmtree, folder / "work")
         self._make_groups(f"machine-{boot_id}", undo)
         command = [
-            *_within([*self._groups.values()]),
+            *within([*self._groups.values()]),
             "unshare",
             *_NAMESPACES,
             "--kill-child",
@@ -140,7 +140,7 @@ class Machine:
             undo.callback(os.close, netns.open_current())
             self._cable.plug()
             pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": console}
-            process = subprocess.Popen(command, env=_ENVIRONMENT, text=True, start_new_session=True, **pipes)
+            process = subprocess.Popen(command, env=ENVIRONMENT, text=True, start_new_session=True, **pipes)
         undo.enter_context(process)
         pid = process.stdout.readline()
         assert process.stdout.readline() == "up\n", (folder / "console.log").read_text()
@@ -177,8 +177,8 @@ class Machine:
                 path = cgroupfs.read(f"/proc/{pid}/cgroup").rpartition("0::")[2].strip()
                 if path:
                     groups[self._unified] = self._unified + path
-        command = [*_within([*groups.values()]), "nsenter", f"--target={pid}", "--net", *_NAMESPACES]
-        options = {"env": _ENVIRONMENT, "input": "", "text": True, "timeout": 300, "umask": 0o022}
+        command = [*within([*groups.values()]), "nsenter", f"--target={pid}", "--net", *_NAMESPACES]
+        options = {"env": ENVIRONMENT, "input": "", "text": True, "timeout": 300, "umask": 0o022}
         done = subprocess.run([*command, "sh", "-c", script], capture_output=True, check=False, **options)
         if done.returncode:
             error = subprocess.CalledProcessError(done.returncode, script, done.stdout, done.stderr)
