@@ -134,8 +134,11 @@ def install(site: Site, wheel: Path, options: str = "") -> str:
 
 def expect_ready(said: str) -> None:
     """Raises: Failed unless an installation has said that it is ready, and has named no limitation."""
-    expect(re.search(r"\bready\b", said), f"the installation does not say that it is ready:\n{said}")
-    expect(not re.search(r"limitation|^warning", said, re.I | re.M), f"the installation is limited:\n{said}")
+    expect(
+        re.search(r"^server +ready: ", said, re.MULTILINE),
+        f"the installation does not say that it is ready:\n{said}",
+    )
+    expect(not re.search(r"limited|limitation", said), f"the installation is limited:\n{said}")
 
 
 def installs(site: Site) -> str:

@@ -51,12 +51,14 @@ class Stage:
 
 def all_stages() -> list[Stage]:
     """Returns the stages in the order in which they run."""
-    # This imports most of the product, which the module's other users do not need.
+    # These import most of the product, which the module's other users do not need.
     from scripts.chaos_scenarios.catalogue import SCENARIOS
+    from scripts.system_matrix.rows import ROWS
 
     for_tests = [name for name in FOR_TESTS if name in DEBIAN]
     device_plugins = "tests/integration/agents/devices/real_plugins.py"
     chaos = [Step(name, f"./scripts/chaos {name}") for name in SCENARIOS]
+    systems = [Step(name, f"./scripts/systems {name}") for name in ROWS]
 
     def pytest_stage(name: str, command: str, *, needs_root: bool = False) -> Stage:
         steps = [Step("all", command)]
@@ -92,6 +94,7 @@ def all_stages() -> list[Stage]:
             "network-policies-sites", split_specs("--sites --network-policies --procs 3", ["egress"])
         ),
         official_stage("gateway", [Step("all", "./scripts/conformance --gateway")]),
+        Stage("systems", systems, summarize_vm, needs_root=True, debian_groups=["systems"]),
         vm_stage("vm", "./scripts/vm"),
         vm_stage("vm-install", "./scripts/vm install"),
         vm_stage("vm-mesh", "./scripts/vm mesh"),
@@ -183,6 +186,6 @@ def summarize_fuzzing(output: str) -> str:
 
 
 def summarize_vm(output: str) -> str:
-    """Counts the successful checks that `./scripts/vm` prints."""
+    """Counts the successful checks that `./scripts/vm` and `./scripts/systems` print."""
     count = len(re.findall(r"^ *\d+s  ok  ", output, re.MULTILINE))
     return f"{count} checks passed" if count else ""
