@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from orchestra.hosts.fleet.bundles.source import running_source
+from orchestra.locked import LIBRARIES_FILE, read_own
 from scripts.harness.own_network import machine_network
 from scripts.harness.released_code import commit_of
 from scripts.installer.programs import ROOT, TOOLS
@@ -27,7 +28,6 @@ _BUILD_VARIABLES = (
     "CARGO_PROFILE_RELEASE_OPT_LEVEL=0",
     "CARGO_PROFILE_RELEASE_LTO=off",
 )
-_LOCKED_LIBRARIES = ROOT / "orchestra/locked/libraries.txt"
 
 
 def postgres_image(architecture: str) -> Path:
@@ -60,10 +60,7 @@ def released_wheel(revision: str) -> Path:
 
 def i386_wheels() -> Path:
     """Returns a folder with Orchestra's libraries for i386. It stands in for Raspberry Pi OS's piwheels."""
-    recipe = (
-        running_source().requirements,
-        _LOCKED_LIBRARIES.read_text() if _LOCKED_LIBRARIES.exists() else "",
-    )
+    recipe = (running_source().requirements, read_own(LIBRARIES_FILE))
     with machine_network():
         return cached("i386-wheels", recipe, partial(_build_i386_wheels, *recipe))
 

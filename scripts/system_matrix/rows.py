@@ -15,8 +15,8 @@ from scripts.system_matrix.story import (
     Site,
     Step,
     expect_page,
-    expect_ready,
     install,
+    installs,
     story,
 )
 from scripts.system_matrix.traces import traces
@@ -71,6 +71,7 @@ def has_32_bit_wheels(site: Site) -> str:
         site.machine.copy_in(wheel, "/srv/wheels")
     sizes = site.machine.run("echo $(getconf LONG_BIT) $(uname -m)")
     expect(sizes == "32 x86_64", f"the programs and the kernel are: {sizes}")
+    site.can_download_python = False
     return "its programs have 32 bits, and its kernel says x86_64"
 
 
@@ -166,6 +167,7 @@ def docker_serves(site: Site) -> str:
 def lacks_conda(site: Site) -> str:
     """No Python can be downloaded"""
     site.machine.run("sed -i /ORCHESTRA_CONDA_CHANNEL/d /etc/environment")
+    site.can_download_python = False
     return "conda-forge is out of reach"
 
 
@@ -195,10 +197,10 @@ def _project_processes(site: Site) -> str:
 def upgrades_orchestra(site: Site) -> str:
     """orchestra install --upgrade"""
     before = _project_processes(site)
-    expect_ready(install(site, site.wheel, "--upgrade"))
+    said = installs(site, "--upgrade")
     after = _project_processes(site)
     expect(after == before, f"the pods' processes were {before.split()}, and now are {after.split()}")
-    return "ready, and the pods have the same processes"
+    return f"{said}; the pods have the same processes"
 
 
 def loses_python(site: Site) -> str:

@@ -47,6 +47,7 @@ class Site:
     bare: set[str] = field(default_factory=set)
     # The certificate of the cluster's own authority, in PEM.
     authority: str = ""
+    can_download_python: bool = True
 
     def type(self, command: str) -> str:
         """Runs a command as the ordinary user, and returns all that it prints. Raises: Failed."""
@@ -132,19 +133,17 @@ def install(site: Site, wheel: Path, options: str = "") -> str:
     return site.type(f"sudo python3 {wheel.name}/orchestra install --yes {options}")
 
 
-def expect_ready(said: str) -> None:
-    """Raises: Failed unless an installation has said that it is ready, and has named no limitation."""
-    expect(
-        re.search(r"^server +ready: ", said, re.MULTILINE),
-        f"the installation does not say that it is ready:\n{said}",
-    )
-    expect(not re.search(r"limited|limitation", said), f"the installation is limited:\n{said}")
-
-
-def installs(site: Site) -> str:
+def installs(site: Site, options: str = "") -> str:
     """orchestra install"""
-    expect_ready(install(site, site.wheel))
-    return "ready, without a limitation"
+    said = install(site, site.wheel, options)
+    expect(not re.search("limited|limitation", said), f"the installation is limited:\n{said}")
+    expect(re.search(r"^\S+ +ready: ", said, re.MULTILINE), f"the installation is not ready:\n{said}")
+    # After a failed download, the installation would succeed with a copy of the system's Python.
+    python = site.machine.run("/opt/orchestra/current/bin/python -VV")
+    expect(("conda-forge" in python) == site.can_download_python, f"the node has {python}")
+    return (
+        f"ready, without a limitation, on {'the locked' if site.can_download_python else 'a copied'} Python"
+    )
 
 
 def runs_compose(site: Site) -> str:
