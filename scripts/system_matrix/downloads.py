@@ -25,6 +25,7 @@ _BUILD_VARIABLES = (
     "HOME=/root",
     "PIP_CERT=/etc/ssl/certs/ca-certificates.crt",
     "CFLAGS=-O0 -g0",
+    "UVLOOP_OPT_CFLAGS=-O0",
     "CARGO_PROFILE_RELEASE_OPT_LEVEL=0",
     "CARGO_PROFILE_RELEASE_LTO=off",
 )
