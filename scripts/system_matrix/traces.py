@@ -28,11 +28,11 @@ ps -e -o ppid=,pid=,args= | awk -v shell=$$ '$1 != shell && $2 != shell {{ $1 = 
 """
 # Kernel threads, and the helpers that systemd and D-Bus start on demand.
 _ON_DEMAND = re.compile(r"process +(\[|\(sd-|\S*/systemd[- ]|systemd-|\S*/polkitd|\S*/nm-dispatcher)")
-# Docker names the link of a container anew at each start.
-_DOCKER_LINK = re.compile(r"\bveth[0-9a-f]{7}\b")
+# Docker names the link and the network namespace of a container anew at each start.
+_DOCKER_NAME = re.compile(r"\bveth[0-9a-f]{7}\b|(?<=/run/docker/netns/)[0-9a-f]{12}")
 
 
 def traces(machine: Machine) -> set[str]:
     """Returns lines such as "file /etc/hosts", "link eth0" and "process sshd"."""
-    lines = _DOCKER_LINK.sub("veth", machine.run(_LIST)).splitlines()
+    lines = _DOCKER_NAME.sub("*", machine.run(_LIST)).splitlines()
     return {line for line in lines if not _ON_DEMAND.match(line)}
