@@ -35,17 +35,23 @@ class System(NamedTuple):
     suite: str = SUITE
     architecture: str = "amd64"
 
+    @property
+    def packages(self) -> str:
+        """The packages to install, separated by commas."""
+        # In sid, systemd only recommends mount, although its mount units need it.
+        return f"{_PACKAGES},mount" if self.suite == "sid" else _PACKAGES
+
 
 def root_of(system: System) -> Path:
     """Returns the folder with the system's files, which must not be changed."""
-    recipe = (_PACKAGES, _HOOKS, _FILES)
+    recipe = (system.packages, _HOOKS, _FILES)
     with machine_network():
         return cached(f"root-{system.architecture}", recipe, partial(_build, system), system.suite)
 
 
 def _build(system: System, work: Path) -> Path:
     root = work / "root"
-    options = ["--variant=apt", f"--architectures={system.architecture}", f"--include={_PACKAGES}"]
+    options = ["--variant=apt", f"--architectures={system.architecture}", f"--include={system.packages}"]
     options += [f"--customize-hook={hook}" for hook in _HOOKS]
     bootstrap(root, *options, suite=system.suite)
     for name, text in _FILES.items():
