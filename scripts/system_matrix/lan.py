@@ -6,12 +6,13 @@ machines, and from nowhere else. It has no route to the pods, so it answers only
 
 import os
 import shutil
+import ssl
 import threading
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from functools import cache, partial
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socket import socket
@@ -31,6 +32,8 @@ MIRROR = f"http://{MIRROR_HOST}"
 GREETING = "hello from the LAN"
 _PYPI_FILES = "https://files.pythonhosted.org"
 _TIMEOUT_SECONDS = 180
+# Loading the certificate authorities takes longer than most downloads.
+_tls_context = cache(ssl.create_default_context)
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -57,7 +60,7 @@ class _Handler(BaseHTTPRequestHandler):
         request = urllib.request.Request(url, headers={"Accept": "text/html" if is_index else "*/*"})
         try:
             with machine_network():
-                answer = urllib.request.urlopen(request, timeout=_TIMEOUT_SECONDS)
+                answer = urllib.request.urlopen(request, timeout=_TIMEOUT_SECONDS, context=_tls_context())
         except urllib.error.HTTPError as error:
             with error:
                 self.send_error(error.code)
