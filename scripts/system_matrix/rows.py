@@ -17,6 +17,7 @@ from scripts.system_matrix.story import (
     expect_page,
     install,
     installs,
+    reboots,
     story,
 )
 from scripts.system_matrix.traces import traces
@@ -51,17 +52,20 @@ def _as_change_of_system(site: Site) -> Iterator[None]:
     """What the block adds or removes does not count as a trace of Orchestra."""
     before = traces(site.machine)
     yield
-    after = traces(site.machine)
-    changes = {line for line in before ^ after if "orchestra" not in line}
-    site.bare = (site.bare - (changes & before)) | (changes & after)
+    # The names of Orchestra's links begin with "orch" too.
+    site.changed_by_system |= {line for line in before ^ traces(site.machine) if "orch" not in line}
 
 
 def has_experimental(site: Site) -> str:
     """The newest packages"""
     site.use_suites("sid", "experimental")
     site.apt("full-upgrade")
-    site.apt("install --target-release experimental python3 python3-venv haproxy")
-    return site.machine.run('echo "$(python3 -V), $(haproxy -v | head -n 1)"')
+    # A new Python is in the archive long before it becomes the default.
+    site.python = site.machine.run(
+        r"apt-cache pkgnames python3. | grep -xE 'python3\.[0-9]+' | sort -V | tail -n 1"
+    )
+    site.apt(f"install --target-release experimental {site.python}-venv haproxy")
+    return site.machine.run(f'echo "$({site.python} -V), $(haproxy -v | head -n 1)"')
 
 
 def has_32_bit_wheels(site: Site) -> str:
@@ -172,11 +176,12 @@ def lacks_conda(site: Site) -> str:
 
 
 def upgrades_debian(site: Site) -> str:
-    """apt full-upgrade"""
+    """apt full-upgrade, and a reboot"""
     with _as_change_of_system(site):
         site.use_suites(SUITE)
         site.apt("full-upgrade")
         site.apt("autoremove --purge")
+        reboots(site)
     site.machine.run("! test -e /usr/bin/python3.11 && ! test -e /usr/lib/python3.11/os.py")
     return f"Debian {site.machine.run('cat /etc/debian_version')}, without Python 3.11"
 
@@ -222,7 +227,7 @@ def has_short_sudo_path(site: Site) -> str:
 ROWS = {
     "stable": Row("Debian 13", story()),
     "sid": Row(
-        "Debian sid, with the Python and HAProxy of experimental",
+        "Debian sid and experimental, with their newest Python and HAProxy",
         story(before=[has_experimental]),
         partial(in_namespaces, System("sid")),
     ),

@@ -45,8 +45,12 @@ class Site:
     logs: Path
     # What the machine has without Orchestra.
     bare: set[str] = field(default_factory=set)
+    # What the system itself has added or removed since.
+    changed_by_system: set[str] = field(default_factory=set)
     # The certificate of the cluster's own authority, in PEM.
     authority: str = ""
+    # The system's Python that the user starts the installation with.
+    python: str = "python3"
     can_download_python: bool = True
 
     def type(self, command: str) -> str:
@@ -130,7 +134,7 @@ def is_bare(site: Site) -> str:
 
 def install(site: Site, wheel: Path, options: str = "") -> str:
     """Types the install command, and returns what it prints."""
-    return site.type(f"sudo python3 {wheel.name}/orchestra install --yes {options}")
+    return site.type(f"sudo {site.python} {wheel.name}/orchestra install --yes {options}")
 
 
 def installs(site: Site, options: str = "") -> str:
@@ -195,8 +199,8 @@ def uninstalls(site: Site) -> str:
 
     def expect_bare() -> None:
         now = traces(site.machine)
-        changes = [f"left: {it}" for it in sorted(now - site.bare)]
-        changes += [f"gone: {it}" for it in sorted(site.bare - now)]
+        changes = [f"left: {it}" for it in sorted(now - site.bare - site.changed_by_system)]
+        changes += [f"gone: {it}" for it in sorted(site.bare - now - site.changed_by_system)]
         (site.logs / "traces").write_text("\n".join(changes))
         expect(not changes, "\n".join([f"{len(changes)} things differ from before:", *changes[:40]]))
 
