@@ -216,6 +216,17 @@ def loses_python(site: Site) -> str:
     return "with its libraries"
 
 
+def has_nftables_1(site: Site) -> str:
+    """Debian 12's nftables"""
+    # Ubuntu 22.04 and Rocky Linux 9 have version 1.0. Debian 11's own is too old for the pod network.
+    site.use_suites("bookworm")
+    site.apt("install nftables")
+    site.use_suites("bullseye")
+    python = site.machine.run("python3 -V")
+    expect(python.startswith("Python 3.9."), f"the system now has {python}")
+    return f"{site.machine.run('nft --version')}, beside {python}"
+
+
 def has_short_sudo_path(site: Site) -> str:
     """sudo ignores /usr/local/bin"""
     site.write({"/etc/sudoers.d/path": "Defaults secure_path=/sbin:/bin:/usr/sbin:/usr/bin\n"})
@@ -268,7 +279,7 @@ ROWS = {
     ),
     "old-python": Row(
         "Debian 11 with Python 3.9, and the sudo of Rocky Linux",
-        story(before=[has_short_sudo_path]),
+        story(before=[has_nftables_1, has_short_sudo_path]),
         partial(in_namespaces, System("bullseye")),
     ),
 }
