@@ -211,7 +211,7 @@ def upgrades_orchestra(site: Site) -> str:
 def loses_python(site: Site) -> str:
     """The system's Python is removed"""
     with _as_change_of_system(site):
-        site.apt("purge '?name(^(lib)?python3)'")
+        site.apt("purge $(dpkg --get-selections 'python3*' 'libpython3*' | cut -f 1)")
     site.machine.run("! ls /usr/bin/python3*")
     return "with its libraries"
 
