@@ -4,11 +4,11 @@ import re
 
 from scripts.system_matrix.machine import Machine
 
-# Folders that the system's own services and its package manager write to.
+# Paths that the system's own services and its package manager write to.
 _VOLATILE = (
     "/var/log/journal /var/log/apt /var/lib/systemd /var/lib/apt /var/lib/dpkg /var/lib/sudo /var/cache/apt "
     "/var/cache/debconf /var/lib/docker /var/lib/containerd /var/lib/NetworkManager /run/systemd /run/log "
-    "/run/sudo /run/user /run/docker /run/containerd /run/NetworkManager/devices /run/cgroup-v1"
+    "/run/ufw.lock /run/sudo /run/user /run/docker /run/containerd /run/NetworkManager/devices /run/cgroup-v1"
 )
 _LIST = rf"""set -e
 find / /run /tmp /dev/shm -xdev \( {" ".join(f"-path {path} -o" for path in _VOLATILE.split())} \
@@ -28,7 +28,7 @@ ps -e -o ppid=,pid=,args= | awk -v shell=$$ '$1 != shell && $2 != shell {{ $1 = 
 """
 # Kernel threads, and the helpers that systemd and D-Bus start on demand.
 _ON_DEMAND = re.compile(r"process +(\[|\(sd-|\S*/systemd[- ]|systemd-|\S*/polkitd|\S*/nm-dispatcher)")
-# Docker names the link and the network namespace of a container anew at each start.
+# Docker names the link and the network namespace of a container again at each start.
 _DOCKER_NAME = re.compile(r"\bveth[0-9a-f]{7}\b|(?<=/run/docker/netns/)[0-9a-f]{12}")
 
 
