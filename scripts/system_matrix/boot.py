@@ -1,7 +1,7 @@
 """Mounts a machine's files, makes its namespaces, and runs its systemd as their process 1.
 
 Arguments: the machine's folder, the host's ID of its root, then MOUNT_POINT=GROUP for each of its v1 cgroups.
-It starts in a mount namespace of its own. It prints the ID of process 1, which then waits for a line of input,
+It starts in a mount namespace of its own. It prints the ID of process 1, which then waits for a line,
 so that the caller can plug in the network. It ends when the machine has shut down.
 """
 
@@ -53,7 +53,7 @@ def _become_init(groups: dict[str, str], manager: str) -> None:
     mount("tmpfs", "root/run", "mode=755")
     mount_kernel()
     mount("cgroup2", "root/sys/fs/cgroup")
-    # systemd 258 runs only on cgroup v2. Controllers that the host has bound to v1 are where it does not look.
+    # systemd 258 runs only on cgroup v2. The host's v1 controllers go where it does not look.
     for point in groups:
         place = f"root/run/cgroup-v1/{Path(point).name}"
         os.makedirs(place)

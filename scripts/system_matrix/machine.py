@@ -85,7 +85,7 @@ class NamespaceMachine:
         command += [sys.executable, "-P", "-m", boot.__name__, str(self._folder), str(self._first_id)]
         command += map("=".join, self._v1_groups.items())
         with (self._folder / "console").open("a") as console:
-            # In a session of its own, the machine outlives a Ctrl-C, and gets its own share of the processors.
+            # In a session of its own, the machine outlives a Ctrl-C, and gets its share of the processors.
             self._process = subprocess.Popen(
                 command,
                 env={**ENVIRONMENT, "PYTHONPATH": str(ROOT)},

@@ -91,8 +91,8 @@ class Site:
         commands = {
             "journal": "journalctl --no-pager",
             "network": "ip address; ip route; nft list ruleset",
-            "cluster": "export PATH=$PATH:/usr/local/bin; orchestra get pods -A -o wide; orchestra get events -A; "
-            "orchestra describe nodes; orchestra doctor",
+            "cluster": "export PATH=$PATH:/usr/local/bin; orchestra get pods -A -o wide; "
+            "orchestra get events -A; orchestra describe nodes; orchestra doctor",
         }
         for name, script in commands.items():
             said = self.machine.run(f"timeout 60 sh -c {shlex.quote(script)} 2>&1", check=False)
@@ -162,7 +162,7 @@ def runs_compose(site: Site) -> str:
 
 
 def expect_page(site: Site, port: int, path: str, text: str) -> None:
-    """Asks the machine from the LAN, on port 443 with HTTPS. Raises: Failed unless it answers with this text."""
+    """Asks the machine from the LAN, on port 443 with HTTPS. Raises: Failed unless `text` comes back."""
     url = f"{site.machine.address}:{port}{path}"
     try:
         with closing(http.client.HTTPConnection(_HOST, port)) as connection:

@@ -24,7 +24,8 @@ nft --stateless list ruleset 2>/dev/null |
     awk '$1 == "table" {{ table = $2 " " $3; chain = "" }} $1 == "chain" {{ chain = $2 }}
         NF && $1 != "}}" {{ $1 = $1; print "nft", table, chain ":", $0 }}'
 systemctl list-units --all --plain --no-legend 'orchestra*' | sed 's/^/unit /'
-ps -e -o ppid=,pid=,args= | awk -v shell=$$ '$1 != shell && $2 != shell {{ $1 = $2 = ""; print "process" $0 }}'
+ps -e -o ppid=,pid=,args= |
+    awk -v shell=$$ '$1 != shell && $2 != shell {{ $1 = $2 = ""; print "process" $0 }}'
 """
 # Kernel threads, and the helpers that systemd and D-Bus start on demand.
 _ON_DEMAND = re.compile(r"process +(\[|\(sd-|\S*/systemd[- ]|systemd-|\S*/polkitd|\S*/nm-dispatcher)")
