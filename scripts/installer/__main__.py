@@ -183,6 +183,28 @@ def _debian_root() -> None:
     make_once(root.name, [source], unpack)
 
 
+def _firewalld_files() -> None:
+    """Unpacks firewalld, and what the machine lacks for it. Tests mount the folder over the machine's files."""
+    source = EXTERNAL_TOOLS / "firewalld-packages.txt"
+    root = TOOLS / "firewalld-files"
+    wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
+
+    def unpack() -> None:
+        if not shutil.which("apt-get"):
+            raise NotInstalled("the tests run Debian's firewalld, and apt-get is missing")
+        say(f"unpacking Debian's firewalld into {root} (once)")
+        if os.geteuid() == 0:
+            run(*APT, "update")
+        plan = run(*APT, "--simulate", "install", "--no-install-recommends", *wanted)
+        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+            run(*APT, "download", *{*wanted, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, cwd=work)
+            run("bash", "-ec", 'for deb in *.deb; do dpkg-deb --extract "$deb" root; done', cwd=work)
+            shutil.rmtree(root, ignore_errors=True)
+            Path(work, "root").rename(root)
+
+    make_once(root.name, [source], unpack)
+
+
 def main() -> int:
     """Installs all that it can. The status is 1 if something is missing afterwards."""
     parser = argparse.ArgumentParser("./scripts/install", description=__doc__)
@@ -209,6 +231,7 @@ def main() -> int:
         "keycloak": keycloak.install,
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
+        "firewalld-files": _firewalld_files,
     }
     steps += [step for name, step in other_steps.items() if name in names]
     TOOLS.mkdir(parents=True, exist_ok=True)

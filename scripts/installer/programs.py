@@ -188,6 +188,7 @@ NAMES = [
     "keycloak",
     "page-tools",
     "debian-root",
+    "firewalld-files",
     "kopf",
     "ansible",
     "monitoring",

@@ -6,7 +6,7 @@ from orchestra.base.clock import Clock
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.network.sites import public_host
 from orchestra.objects.pods.isolation import NAMESPACES, USER_NAMESPACES_LABEL
-from orchestra.objects.pods.network import HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
+from orchestra.objects.pods.network import HOST, HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.node_network import NodeNetwork
@@ -102,7 +102,7 @@ class NodeStatus:
         )
         message.labels[NETWORK_LABEL] = self._network.label
         message.labels[PUBLIC_ADDRESS_LABEL] = self._network.exposure.public_address
-        if self._network.pods.host_namespace is not None:
+        if self._network.pods.host_namespace is not None and self._network.label != HOST:
             message.labels[HOST_NETWORK_LABEL] = HOST_NAMESPACE
         if not self._runtime.unsupported.user_namespaces:
             message.labels[USER_NAMESPACES_LABEL] = "true"

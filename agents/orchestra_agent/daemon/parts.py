@@ -405,4 +405,4 @@ class AgentParts:
         """Fails the pods whose IP addresses are no longer valid after a change of the node's pod CIDRs."""
         if self.vpn.actor is not None:
             self.vpn.actor.wake()
-        await self.updates.fail_unroutable_pods()
+        await self.updates.follow_pod_network()

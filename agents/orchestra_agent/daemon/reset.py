@@ -18,6 +18,7 @@ from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
+from orchestra_agent.network.netfilter import firewalld
 from orchestra_agent.node.data_dir import (
     DELETED_PODS_FOLDER,
     FAULTS_FOLDER,
@@ -140,6 +141,11 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
         for step in plan_reset(data_dir):
             print_line(step)
         await stop_leftovers(data_dir)
+        if not os.geteuid():
+            try:
+                await asyncio.to_thread(firewalld.remove_policies)
+            except OSError as error:
+                print_line(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
         for left in await asyncio.to_thread(_remove, data_dir):
             is_data = Path(left).name == VOLUMES_FOLDER
             why = "has the data of persistent volumes" if is_data else "was not created by the agent"

@@ -26,7 +26,7 @@ async def take_over_pods(parts: AgentParts, recovered: RecoveredState) -> None:
             if pod.metadata.uid in recovered.sandboxes:
                 (await parts.long_lease.get()).adopt(pod.metadata.uid)
     # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
-    await parts.updates.fail_unroutable_pods()
+    await parts.updates.follow_pod_network()
 
 
 async def take_over_features(parts: AgentParts, stored: StoredState) -> None:

@@ -23,9 +23,10 @@ from orchestra.pb import core, discovery
 from orchestra_agent.daemon.restore_grace import RestoreGracePeriod
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.pod_model.lifecycle import events
+from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, UnknownExit
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.messages import PodChanged
+from orchestra_agent.pods.messages import NetworkChanged, PodChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.pods.worker_factory import new_worker
 from orchestra_agent.volumes.directory import PodDirectory, remove_orphaned_directories
@@ -236,8 +237,11 @@ class UpdateHandler:
         # Do not sync in the middle of a snapshot, where a Service may still lack its slices.
         return await self._network.sync() if needs_network_sync and self._initial is None else None
 
-    async def fail_unroutable_pods(self) -> None:
-        """Fails the pods whose IP addresses are no longer routable, so that controllers replace them."""
+    async def follow_pod_network(self) -> None:
+        """Fails the pods whose IP addresses are no longer routable, so that controllers replace them.
+
+        It also tells the pods on the node's network if they can get addresses now.
+        """
         # A node either gives pods their own IPs, or runs them in the host's network. Until the agent knows
         # which, every pod IP would seem stale.
         if not self._network.is_mode_known:
@@ -247,6 +251,8 @@ class UpdateHandler:
                 # The pod's IP address is no longer in the node's pod CIDR.
                 why = f"Pod has lost its address {worker.network.addresses[0]}: the node's network changed"
                 await self._registry.tell(worker, events.PodFailed(POD_NETWORK_LOST, why))
+            elif worker.state.stage is Stage.RUNNING and worker.network.can_move_to_pod_network:
+                await self._registry.tell(worker, NetworkChanged())
 
     def _update_service(self, service: core.Service, removed: bool) -> None:
         key = (service.metadata.namespace, service.metadata.name)

@@ -263,6 +263,13 @@ def remove(names: KernelNames) -> None:
             iptables.remove_rules(names)
         except OSError as error:
             log.warning("cannot remove the node's rules from iptables", why=error)
+        if nftables.has_firewalld():
+            from orchestra_agent.network.netfilter import firewalld
+
+            try:
+                firewalld.remove_rules(names)
+            except OSError as error:
+                log.warning("cannot remove the node's rules from firewalld", why=error)
         # The gateway device is deleted last, because `exists` treats it as the sign that anything is left.
         kernel.delete_link(names.gateway_device)
 

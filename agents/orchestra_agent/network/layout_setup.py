@@ -10,7 +10,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.pods.network import NO_RANGE
 from orchestra_agent.network import devices, prerequisites
-from orchestra_agent.network.addressing.layout import FamilyRanges, KernelNames, NetworkLayout
+from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.mesh.membership import MeshMembership
@@ -27,7 +27,7 @@ log = get_logger("agent.network")
 class LayoutSetup:
     """Sets up the devices, the Service rules and the DNS server of the node `node` for its layout.
 
-    `why_unsupported` is why this agent can never have a pod network, or "" if it can.
+    `why_unsupported` is why this agent can have no pod network whatever the topology is, or "" if it can.
     """
 
     def __init__(
@@ -51,11 +51,11 @@ class LayoutSetup:
         self._servers = servers
         self._firewall = firewall
         self._mesh = mesh
-        self._why_unsupported = why_unsupported
+        self.why_unsupported = why_unsupported
         # Why the node has no pod network now. Meaningful only while `pods.layout` is None.
         self.why_no_pod_network = why_unsupported or NO_RANGE
-        # The address ranges with which the setup has failed on this machine. They are not tried again.
-        self.failed_ranges: tuple[FamilyRanges, ...] = ()
+        # The layout with which the setup has failed. Its ranges are not tried again until this is cleared.
+        self.failed_layout: NetworkLayout | None = None
         # Whether pods from before the agent's restart still run, and so may be using the existing network. It
         # is cleared once the network has been configured.
         self.has_inherited_pods = False
@@ -65,7 +65,7 @@ class LayoutSetup:
 
         If the node can have no pod network, it returns None and stores the reason in `why_no_pod_network`.
         """
-        if self._why_unsupported:
+        if self.why_unsupported:
             return None
         try:
             layout = self._topology.layout(self._names, self._node, self._address.value)
@@ -77,7 +77,7 @@ class LayoutSetup:
         if obstacle := prerequisites.check_address(layout):
             self.why_no_pod_network = obstacle
             return None
-        if layout.families == self.failed_ranges:
+        if self.failed_layout is not None and layout.families == self.failed_layout.families:
             return None
         if before is not None and _node_cidrs(before) == _node_cidrs(layout):
             # The devices stay as they are.
@@ -88,7 +88,7 @@ class LayoutSetup:
         except OSError as error:
             obstacle = f"the kernel cannot make a pod network: {error}"
         self.why_no_pod_network = obstacle
-        self.failed_ranges = layout.families if obstacle else ()
+        self.failed_layout = layout if obstacle else None
         return None if obstacle else layout
 
     async def _set_up(self, layout: NetworkLayout) -> str:
@@ -118,9 +118,7 @@ class LayoutSetup:
             return self._rules.error
         # Only the primary IP family is checked: a firewall that blocks the second is no reason to give up
         # both.
-        problem = await self._firewall.check(replace(layout, families=layout.families[:1]))
-        # `problem` ends with advice on how to change the firewall. The user must then also restart the agent.
-        return f"{problem}, and restart the agent" if problem else ""
+        return await self._firewall.check(layout, only_primary_family=True)
 
     async def _configure_services(self, layout: NetworkLayout, *, sync: bool) -> None:
         """Passes the layout to the DNS server, the announcer and the rules. `sync` writes the rules now."""

@@ -107,24 +107,19 @@ class NodeNetwork:
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
-        # Why this agent can never have a pod network, whatever the topology is; "" if it can.
-        self._why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
-        # The value of the Node label orchestra.dev/network. PODS means a pod network, and HOST none. VXLAN
-        # means a pod network that other nodes reach only through a VXLAN tunnel: either --network asks for
-        # that, or a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).
-        self.label: str = PODS
-        if self._why_unsupported:
-            self.label = HOST
-        elif settings.network == VXLAN or netns.pod_network.tunnel_source is not None:
-            self.label = VXLAN
-        if settings.has_host_namespace and not self._why_unsupported and not netns.pod_network.is_rootless:
+        why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
+        # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or
+        # a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).
+        self._always_vxlan = settings.network == VXLAN or netns.pod_network.tunnel_source is not None
+        may_get_network = why_unsupported in ("", prerequisites.NFT_MISSING)
+        if settings.has_host_namespace and may_get_network and not netns.pod_network.is_rootless:
             self.pods.enable_host_namespace()
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self.layout_lock = asyncio.Lock()
         # The mesh needs no pod network, because masters may depend on it.
         mesh_context = MeshContext(settings, self._names, self.topology, address, self._on_mesh_change)
         self.mesh = MeshMembership(mesh_context, self.firewall.accept)
-        peers = PeerRoutes(always_vxlan=self.label == VXLAN)
+        peers = PeerRoutes(always_vxlan=self._always_vxlan)
         self.routes = NodeRoutes(
             peers,
             self.topology,
@@ -167,8 +162,10 @@ class NodeNetwork:
             self.servers,
             self.firewall,
             self.mesh,
-            self._why_unsupported,
+            why_unsupported,
         )
+        # Set whenever the setup of the pod network has failed.
+        self._setup_failed = asyncio.Event()
         self._reported_condition = self.condition()
         # Whether the topology has a change that is not applied yet. If `handle` is cancelled, as when the
         # connection to the master ends, this stays true, so that the next call applies the change.
@@ -177,6 +174,13 @@ class NodeNetwork:
         self._had_layout = asyncio.Event()
         # The running tasks that `sync` has started.
         self._sync_tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def label(self) -> str:
+        """The value of the Node label orchestra.dev/network. With HOST, the node gets no pod CIDRs."""
+        if self._setup.why_unsupported:
+            return HOST
+        return VXLAN if self._always_vxlan else PODS
 
     @property
     def prober(self) -> "PathProber | None":
@@ -190,7 +194,7 @@ class NodeNetwork:
     @property
     def is_mode_known(self) -> bool:
         """Whether it is known if the node has a pod network. That usually needs the CIDRs from a master."""
-        return bool(self._why_unsupported or self.topology.cluster.pod_cidrs)
+        return bool(self._setup.why_unsupported or self.topology.cluster.pod_cidrs)
 
     def condition(self) -> core.NodeCondition:
         """Returns the Node condition PodNetwork, without its timestamps."""
@@ -242,7 +246,8 @@ class NodeNetwork:
         `has_pods` means that some pods from before the restart still run.
         """
         self._setup.has_inherited_pods = has_pods
-        await self.policies.open(saved_policies, [] if self._why_unsupported else self._inherited_tables())
+        tables = [] if self._setup.why_unsupported else self._inherited_tables()
+        await self.policies.open(saved_policies, tables)
         await self.mesh.open()
         await self.configure()
 
@@ -261,6 +266,32 @@ class NodeNetwork:
         """Runs an actor that is needed only once the node has had a pod network."""
         await self._had_layout.wait()
         await run()
+
+    async def recover(self, label_changed: Callable[[], None]) -> None:
+        """Sets up the pod network once the machine allows it, until it is cancelled. See `recovery.py`."""
+        if self._setup.why_unsupported == prerequisites.NFT_MISSING:
+            self._setup_failed.set()
+        await self._setup_failed.wait()
+        from orchestra_agent.network import recovery
+
+        if self._setup.why_unsupported:
+            await recovery.wait_for_nft()
+            self._setup.why_unsupported = ""
+            label_changed()
+            await self._configure_again()
+        seconds = recovery.FIRST_RETRY_SECONDS
+        while True:
+            await self._setup_failed.wait()
+            self._setup_failed.clear()
+            if self._setup.failed_layout is not None:
+                await recovery.wait_for_change(self._setup.failed_layout, seconds)
+                seconds = min(2 * seconds, recovery.RETRY_SECONDS_MAX)
+                await self._configure_again()
+
+    async def _configure_again(self) -> None:
+        self._setup.failed_layout = None
+        await self.configure()
+        await self.sync()
 
     async def handle(self, updates: wire.Orders) -> bool:
         """Applies a master's updates about CIDRs and other nodes. Returns whether the topology changed."""
@@ -332,6 +363,8 @@ class NodeNetwork:
                 await self.servers.configure(None, self.topology.cluster)
                 await self.routes.sync(None)
                 await self._setup.remove()
+                if self._setup.failed_layout is not None:
+                    self._setup_failed.set()
             else:
                 await self.routes.sync(layout)
                 self._had_layout.set()
@@ -381,7 +414,7 @@ class NodeNetwork:
         has_network = self.pods.layout is not None
         self._condition_changed_at = time.time()
         is_faulty = has_network and current.status != "True"
-        if self._setup.failed_ranges or is_faulty:
+        if self._setup.failed_layout is not None or is_faulty:
             log.warning(current.message)
         else:
             log.info(current.message)

@@ -20,6 +20,8 @@ from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 _PREFIX_LENGTH_MIN: Final = 8
 # Several agents can run on one machine. The names of their pod networks' devices begin with this.
 _AGENT_DEVICE_PREFIX: Final = "orch"
+# The one result of `check_agent` that can change while the agent runs.
+NFT_MISSING: Final = "the program nft is missing: install the package nftables"
 
 
 def check_agent(network_flag: str, isolation: str) -> str:
@@ -37,7 +39,7 @@ def check_agent(network_flag: str, isolation: str) -> str:
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
     if not nftables.find_program():
-        return "the program nft is missing: install the package nftables, and restart the agent"
+        return NFT_MISSING
     return ""
 
 
@@ -91,6 +93,6 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
             if route.to[0] in cidr or (cidr[0] in route.to and route.via is None):
                 return (
                     f"the cluster's {flag} {cidr} overlaps this machine's network {route.to} on {device}: "
-                    "change one of them, and restart the agent"
+                    "change one of them"
                 )
     return ""

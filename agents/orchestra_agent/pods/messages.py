@@ -19,7 +19,12 @@ class AddressChanged:
     """The node's IP address has changed."""
 
 
-Message = events.Event | PodChanged | AddressChanged
+@dataclass(frozen=True, slots=True)
+class NetworkChanged:
+    """The node has a pod network, and the pod may be able to move there."""
+
+
+Message = events.Event | PodChanged | AddressChanged | NetworkChanged
 
 
 def exit_event(runtime_exit: Exit) -> events.Exited:

@@ -17,6 +17,7 @@ from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.phases import requests_restart
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
@@ -34,7 +35,7 @@ from orchestra_agent.pods.containers.pod_images import PodImages
 from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.pods.containers.runner import ContainerRunner
 from orchestra_agent.pods.context import WorkerContext
-from orchestra_agent.pods.messages import AddressChanged, Message, PodChanged
+from orchestra_agent.pods.messages import AddressChanged, Message, NetworkChanged, PodChanged
 from orchestra_agent.pods.pressure_admission import pressure_failure
 from orchestra_agent.pods.reporting import StatusReporter
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
@@ -131,6 +132,7 @@ class PodWorker(MessageActor[Message]):
         # Whether `started` has run before. It runs again if the supervisor restarts the actor after an error.
         self._started = False
         self._opening: asyncio.Task[None] | None = None
+        self._discarding: asyncio.Task[None] | None = None
         # Set from the pod's admission until all its containers have started.
         self._start_meter: StartMeter | None = None
         self._finishing: asyncio.Task[None] | None = None
@@ -220,6 +222,7 @@ class PodWorker(MessageActor[Message]):
                 self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
+            self._offer_pod_network()
             if self.resizer.has_work:
                 self._spawn(self.resizer.sync())
             return
@@ -273,6 +276,9 @@ class PodWorker(MessageActor[Message]):
             self._images.update(self._pod)
             self._save_checkpoint()
             return
+        if isinstance(message, NetworkChanged):
+            self._offer_pod_network()
+            return
         if isinstance(message, AddressChanged):
             self._runner.address_changed()
             self._report()
@@ -288,6 +294,7 @@ class PodWorker(MessageActor[Message]):
         elif isinstance(message, events.PodDeleted):
             self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
+        self._offer_pod_network()
         self._images.update(self._pod)
         if isinstance(message, _RESIZE_TRIGGERS) and resize.is_in_progress(self.state):
             self._spawn(self.resizer.sync())
@@ -298,6 +305,14 @@ class PodWorker(MessageActor[Message]):
             # The new configuration may fix the failure, so skip the back-off. A start that failed for lack of
             # an image or configuration does not count as a run, so the container is back at run `run - 1`.
             self._send_soon(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
+
+    def _offer_pod_network(self) -> None:
+        """Lets the state machine move a pod that has started while the node had no pod network."""
+        if self.state.stage is Stage.RUNNING and self.network.can_move_to_pod_network:
+            # A static pod may be what the node needs to reach a master.
+            event = events.PodNetworkReady(is_static(self._pod) or self.state.predates_pod_network)
+            if pending := self._machine.step(event, self._now()):
+                self._carry_out(pending)
 
     async def stopped(self) -> None:
         self._stop_background_work()
@@ -417,6 +432,10 @@ class PodWorker(MessageActor[Message]):
                 self._spawn(self._start_container(instruction))
             case instructions.OpenSandbox():
                 self._opening = self._spawn(self._open())
+            case instructions.DiscardSandbox():
+                # A late event repeats the instruction.
+                if self._discarding is None or self._discarding.done():
+                    self._discarding = self._spawn(self._discard_sandbox())
             case instructions.CloseSandbox():
                 self._stop_background_work()
                 self._spawn(self._close())
@@ -450,6 +469,14 @@ class PodWorker(MessageActor[Message]):
     async def _open(self) -> None:
         if self._devices is None or await self._devices.prepare():
             await self._sandbox.open(self.network)
+
+    async def _discard_sandbox(self) -> None:
+        await self._volumes.stop_updates()
+        await self._sandbox.close()
+        rejection = await self.network.move_to_pod_network()
+        if rejection is None:
+            await self._tokens.rewrite()
+        await self.tell(rejection or events.SandboxDiscarded())
 
     async def _start_container(self, instruction: instructions.StartContainer) -> None:
         await self.network.wait_for_own_name(self._status.send_now)
@@ -493,8 +520,8 @@ class PodWorker(MessageActor[Message]):
         self.network.mark_closing()
         # This only stops the updates of the volumes' files. `release` unmounts them, below.
         await self._volumes.close()
-        if self._opening is not None:
-            await asyncio.wait([self._opening])
+        for task in filter(None, (self._discarding, self._opening)):
+            await asyncio.wait([task])
         await self._sandbox.close()
         await self._volumes.release()
         self._tokens.remove()

@@ -191,6 +191,11 @@ class PodVolumes:
             await self._views.wait_until_mounted(self.pod)
         return self._is_populated
 
+    async def stop_updates(self) -> None:
+        """Writes no files until the next `populate`, because the `tmpfs_volumes` will be unmounted."""
+        async with self._write_lock:
+            self._is_populated = False
+
     def _list_views(self) -> list[View]:
         return views_of(self.pod, self._directory, self._catalog)
 
@@ -387,7 +392,7 @@ class PodVolumes:
         attempt = self._rewrite
         while True:
             async with self._write_lock:
-                if self._closed:
+                if self._closed or not self._is_populated:
                     return
                 next_step = await asyncio.to_thread(attempt)
             if next_step is None:

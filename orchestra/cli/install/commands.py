@@ -32,6 +32,7 @@ from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.rolling_changes import RollingChanges
 from orchestra.hosts.install.installing import Installer
+from orchestra.hosts.install.joining import firewall_advice
 from orchestra.hosts.install.leaving import leave_other_masters, plan_departure
 from orchestra.hosts.install.machine import open_machine, refuse_foreign_data, repair_release
 from orchestra.hosts.install.plan import InstallRequest, parse_changes
@@ -170,6 +171,8 @@ Or do either from here, over SSH:
   orchestra fleet add USER@HOST
   orchestra fleet add USER@HOST --roles master,agent"""
     )
+    for line in firewall_advice(machine):
+        session.print_line(f"\nBefore another machine joins: {line}")
 
 
 def release_advice(installed: str, running: str) -> str:

@@ -66,6 +66,10 @@ async def _create_token(session: Session) -> int:
             session.warn(
                 "Only this machine reaches the master: for others, start it with --listen 0.0.0.0:7070"
             )
+        else:
+            session.warn(
+                "If a firewall is in the way, `sudo orchestra install` on a master names the ports to open."
+            )
     return 0
 
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from orchestra.hosts.doctor.clocks import clock_skew_findings, median_offset
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.doctor.firewalls import open_port_remedy
+from orchestra.hosts.doctor.firewalls import open_port_fix, open_port_remedy
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.cluster import DUPLICATE_MACHINE_ID_REMEDY
@@ -127,10 +127,12 @@ def blocked_port_findings(
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
+        fix = open_port_fix(host.facts.firewalls, port)
         # If the inventory's address is not one of the machine's own, the firewall is not the cause.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
-        yield index, Finding(problem, remedy, is_fatal)
+            fix = ""
+        yield index, Finding(problem, remedy, is_fatal, fix=fix)
 
 
 def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:

@@ -20,17 +20,15 @@ _RECOVERY_REASONS: Final = {"ProxyFailed": "ProxyWorks", "ProxyPortTaken": "Prox
 
 def web_port_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields the problems that keep clients from reaching a node's proxy on ports 80 and 443."""
-    # Chains that iptables or ufw owns are skipped, because the agent opens the ports there itself.
-    input_chains = [
-        each for each in facts.firewalls if each.hook == "input" and each.owner in ("nftables", "firewalld")
-    ]
+    # In other firewalls, the agent opens the ports itself.
+    chains = [each for each in facts.firewalls if each.owner == "nftables"]
     for port in WEB_PORTS:
         # The name of the listening program is known only to root. If it is haproxy, it is the node's proxy.
         program = facts.ports.get((port.protocol, port.number))
         if program and not re.match(r"haproxy\b", program):
             remedy = "stop that program, or give the agent other --proxy-ports"
             yield Finding(f"{program} has {port}, which {port.use} needs", remedy, is_fatal=False)
-        if closed := [each for each in input_chains if port.number not in each.web_ports]:
+        if closed := [each for each in chains if each.blocks(port.number)]:
             problem = f"{closed[0].owner} has no rule for {port}, so other machines do not reach routes there"
             yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
 

@@ -7,17 +7,19 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from orchestra.base.addresses import KUBELET_PORT, MIRROR_PORTS
-from orchestra.hosts.doctor.purpose import WEB_PORTS, WIREGUARD_PORT, RolePort
+from orchestra.base.addresses import KUBELET_PORT
+from orchestra.hosts.doctor.purpose import MachinePurpose, RolePort
 from orchestra.objects.findings.finding import Finding
 
 # A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
 _OWNER_BY_MARKER = {"ufw-before": "ufw", "firewalld": "firewalld", "DOCKER-USER": "Docker"}
+# The firewalls whose commands also save a rule for the next boot.
+SAVING_FIREWALLS = ("firewalld", "ufw")
 # Matches a rule for pods: by their network interfaces (orch*), or by a range that covers the default pod
 # CIDR.
 _POD_RULE = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
 # Matches the ports of a rule or of a named set: one port, a range, or a list in braces.
-_PORTS = re.compile(r"(?:dport|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
+_PORTS = re.compile(r"(?:dports?|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
 _RANGE = re.compile(r"\b(\d{1,5})(?:-(\d{1,5}))?\b")
 # Matches the text of an nftables chain that has the policy "drop", or an unconditional drop or reject rule.
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
@@ -34,14 +36,13 @@ class FirewallChain(NamedTuple):
     chain: str
     # Whether the chain's table has a rule for pods. If so, the chain is assumed to let their packets through.
     has_pod_rule: bool
-    # Which of the ports 80 and 443 the table has a rule for. The chain is assumed to block the others.
-    web_ports: frozenset[int] = frozenset()
-    # Whether the table has a rule for the kubelet's usual port.
-    has_kubelet_rule: bool = False
-    # Whether the table has a rule for the port of the WireGuard mesh.
-    has_mesh_rule: bool = False
-    # Whether the table has a rule for the ports of mirrored volumes.
-    has_mirror_rule: bool = False
+    # The ports that the table has a rule for, of any protocol. The chain is assumed to block the others.
+    ports: tuple[range, ...] = ()
+
+    def blocks(self, first: int, last: int = 0) -> bool:
+        """Whether the chain seems to keep other machines from a port, or from a part of a range of ports."""
+        has_rule = any(first in each and (last or first) in each for each in self.ports)
+        return self.hook == "input" and not has_rule
 
 
 def find_dropping_chains(nft: Iterable[str], iptables: Sequence[str]) -> tuple[FirewallChain, ...]:
@@ -74,32 +75,23 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
     # Docker adds rules to a table's forward chain, but does not manage the input chain of that table.
     if (owner, hook) == ("Docker", "input"):
         owner = tool
-    ranges = [
-        (int(low), int(high or low)) for ports in _PORTS.findall(table) for low, high in _RANGE.findall(ports)
-    ]
-    web = frozenset(
-        port.number for port in WEB_PORTS if any(low <= port.number <= high for low, high in ranges)
+    ports = tuple(
+        range(int(low), int(high or low) + 1)
+        for ports in _PORTS.findall(table)
+        for low, high in _RANGE.findall(ports)
     )
-    has_kubelet_rule = any(low <= KUBELET_PORT <= high for low, high in ranges)
-    has_mesh_rule = any(low <= WIREGUARD_PORT.number <= high for low, high in ranges)
-    has_mirror_rule = any(low <= MIRROR_PORTS[0] and MIRROR_PORTS[-1] <= high for low, high in ranges)
-    has_pod_rule = bool(_POD_RULE.search(table))
-    return FirewallChain(
-        owner, hook, chain, has_pod_rule, web, has_kubelet_rule, has_mesh_rule, has_mirror_rule
-    )
+    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), ports)
 
 
 def accept_pods_commands(firewall: FirewallChain) -> list[str]:
-    """Returns the commands that let pods' packets through a chain of firewalld or of nftables."""
-    if firewall.owner == "firewalld":
-        return ["firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16", "firewall-cmd --reload"]
+    """Returns the commands that let pods' packets through a chain of nftables."""
     matches = ("iifname", "oifname") if firewall.hook == "forward" else ("iifname",)
     return [f"nft 'insert rule {firewall.chain} {match} \"orch*\" accept'" for match in matches]
 
 
 def kubelet_port_findings(firewalls: Iterable[FirewallChain], port: RolePort) -> Iterator[Finding]:
     """Yields a finding if a firewall keeps the cluster's scrapers from the kubelet's port of this node."""
-    closed = [each for each in firewalls if each.hook == "input" and not each.has_kubelet_rule]
+    closed = [each for each in firewalls if each.blocks(port.number)]
     if closed and port.number == KUBELET_PORT:
         problem = f"{closed[0].owner} has no rule for {port}, so monitoring cannot scrape this node"
         yield Finding(problem, open_port_remedy(closed, port), is_fatal=False)
@@ -110,12 +102,42 @@ def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort, host: s
     input_chain = next((each for each in firewalls if each.hook == "input"), None)
     if input_chain is None:
         return f"open {port} in the hosts' firewalls, and in any router or security group between them"
-    protocol = port.protocol
-    number = port.number
-    command = {
-        "ufw": f"ufw allow {number}/{protocol}",
-        "firewalld": f"firewall-cmd --permanent --add-port={number}/{protocol}; firewall-cmd --reload",
-        "nftables": f"nft insert rule {input_chain.chain} {protocol} dport {number} accept",
-        "iptables": f"iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
-    }[input_chain.owner]
-    return f"open it on {host}: `{command}`"
+    return f"open it on {host}: `{open_ports_command(input_chain.owner, [port], input_chain.chain)}`"
+
+
+def open_port_fix(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
+    """Returns a script that opens a port for good, or "" unless the firewall is one that saves its rules."""
+    owners = dict.fromkeys(each.owner for each in firewalls if each.hook == "input")
+    return " && ".join(open_ports_command(owner, [port]) for owner in owners if owner in SAVING_FIREWALLS)
+
+
+def open_ports_command(owner: str, ports: Sequence[RolePort], chain: str = "") -> str:
+    """Returns a command that opens ports in the firewall of an owner. nftables needs the `chain`."""
+    if owner == "firewalld":
+        # A reload would discard what other programs have added at runtime.
+        flags = " ".join(f"--add-port={port.number}/{port.protocol}" for port in ports)
+        return f"firewall-cmd {flags} && firewall-cmd --permanent {flags}"
+    template = {
+        "ufw": "ufw allow {number}/{protocol}",
+        "nftables": "nft insert rule {chain} {protocol} dport {number} accept",
+        "iptables": "iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
+    }[owner]
+    return " && ".join(template.format(chain=chain, **port._asdict()) for port in ports)
+
+
+def closed_ports_advice(firewalls: Iterable[FirewallChain], purpose: MachinePurpose) -> list[str]:
+    """Returns a sentence for each firewall that seems to close ports that other machines need."""
+    advice = []
+    for each in firewalls:
+        if closed := [port for port in purpose.ports_for_other_machines if each.blocks(port.number)]:
+            ports = ", ".join(f"{port} ({port.use})" for port in closed)
+            when = "" if each.owner in SAVING_FIREWALLS else ", now and at each boot"
+            command = open_ports_command(each.owner, closed, each.chain)
+            advice.append(f"{each.owner} keeps other machines from {ports}. Run as root{when}: {command}")
+    return list(dict.fromkeys(advice))
+
+
+def masters_ports_advice(ports: Sequence[RolePort]) -> str:
+    """Returns how to open ports on masters whose firewall is unknown, because they cannot be reached."""
+    commands = ", or ".join(f"`{open_ports_command(owner, ports)}`" for owner in SAVING_FIREWALLS)
+    return f"open {' and '.join(map(str, ports))} in the masters' firewall, as with {commands}"

@@ -187,7 +187,7 @@ def missing_nft_findings(facts: MachineFacts) -> Iterator[Finding]:
         command = next((line for name, line in _INSTALL_NFT.items() if name in facts.programs), "")
         yield Finding(
             "the program nft is missing, so pods get no addresses of their own",
-            "install the package nftables, and restart the agent if it runs",
+            "install the package nftables",
             is_fatal=False,
             fix=f"export DEBIAN_FRONTEND=noninteractive; {command}" if command else "",
         )
@@ -208,21 +208,17 @@ def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 
 def _firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
-    """Yields a finding for each firewall tool whose rules drop pods' packets.
+    """Yields a finding if the machine's own nftables rules drop pods' packets.
 
     An agent that detects such drops when it sets up the pod network runs without that network.
     """
-    # Chains of iptables, Docker and ufw are ignored, because the agent adds its own rules to them.
-    blocking_chains = [
-        each for each in facts.firewalls if each.owner in ("nftables", "firewalld") and not each.has_pod_rule
-    ]
-    for owner in dict.fromkeys(each.owner for each in blocking_chains):
-        chains = [each for each in blocking_chains if each.owner == owner]
+    # The agent adds its own rules to firewalld, and to the chains of iptables, Docker and ufw.
+    chains = [each for each in facts.firewalls if each.owner == "nftables" and not each.has_pod_rule]
+    if chains:
         commands = "; ".join(dict.fromkeys(line for each in chains for line in accept_pods_commands(each)))
         direction = "forwarded" if any(each.hook == "forward" for each in chains) else "incoming"
-        when = "" if owner == "firewalld" else " now and at each boot"
         yield Finding(
-            f"{owner} drops {direction} packets, so pods get no addresses of their own",
-            f"run `{commands}`{when}, and restart the agent if it runs",
+            f"nftables drops {direction} packets, so pods get no addresses of their own",
+            f"run `{commands}` now and at each boot",
             is_fatal=False,
         )

@@ -86,9 +86,9 @@ def _module_findings(facts: MachineFacts) -> Iterator[Finding]:
 def _firewall_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:
     ports = f"{MIRROR_PORTS[0]}-{MIRROR_PORTS[-1]}"
     for chain in facts.firewalls:
-        # An agent with a pod network adds its own rules to iptables, which ufw uses too.
-        is_opened = purpose.has_pod_network and chain.owner in ("iptables", "ufw")
-        if chain.hook != "input" or chain.has_mirror_rule or is_opened:
+        # An agent with a pod network adds its own rules to firewalld and iptables, which ufw uses too.
+        is_opened = purpose.has_pod_network and chain.owner != "nftables"
+        if is_opened or not chain.blocks(MIRROR_PORTS[0], MIRROR_PORTS[-1]):
             continue
         command = {
             "ufw": f"ufw allow {ports.replace('-', ':')}/tcp",

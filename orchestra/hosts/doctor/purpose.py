@@ -83,6 +83,12 @@ class MachinePurpose:
             ports.append(VXLAN_PORT)
         return [port for port in ports if port.role in self.roles - self.installed]
 
+    @property
+    def ports_for_other_machines(self) -> list[RolePort]:
+        """The ports that a cluster of several machines needs, and that the agent does not open itself."""
+        ports = [self.api_port, self.peer_port] if MASTER in self.roles else []
+        return [*ports, VXLAN_PORT] if self.has_pod_network else ports
+
     def data_dir(self, role: str) -> str:
         return self.flag(role, "data-dir") or DATA_DIRS[role]
 

@@ -37,7 +37,7 @@ def implementation_findings(facts: MachineFacts, *, has_wireguard_go: bool) -> I
 
 def mesh_firewall_findings(facts: MachineFacts) -> Iterator[Finding]:
     """Yields a finding if the machine's firewall seems to drop WireGuard's packets from other nodes."""
-    closed = [each for each in facts.firewalls if each.hook == "input" and not each.has_mesh_rule]
+    closed = [each for each in facts.firewalls if each.blocks(WIREGUARD_PORT.number)]
     if closed:
         problem = f"{closed[0].owner} has no rule for {WIREGUARD_PORT}, which {WIREGUARD_PORT.use} needs"
         yield Finding(problem, open_port_remedy(closed, WIREGUARD_PORT), is_fatal=False)

@@ -12,6 +12,8 @@ from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError, Unauthorized
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.hosts.doctor.edge import web_port_findings
+from orchestra.hosts.doctor.firewalls import masters_ports_advice
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import kept_volumes, removal
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.launch import Launch
@@ -110,7 +112,7 @@ class Installer:
         machine = self._machine
         is_replaced = await repair_release(self._launch.bundles, machine, may_downgrade=False)
         for role in machine.installed.roles:
-            # An agent looks for what a fix has installed, such as nft, only when it starts.
+            # An agent looks for some of what a fix has installed only when it starts.
             if is_replaced or (has_fixed and role == AGENT):
                 await machine.restart(role)
             else:
@@ -120,6 +122,9 @@ class Installer:
         machine = self._machine
         if machine.installed.has_joined(MASTER):
             return
+        closed_ports = joining.firewall_advice(machine)
+        for line in closed_ports:
+            machine.show_note(f"warning: {line}")
         await self._launch.prepare(machine)
         try:
             if MASTER in machine.host.roles:
@@ -133,7 +138,11 @@ class Installer:
             await removal.uninstall(machine, delete_data=False)
             advice = ""
             if MASTER in machine.host.roles:
-                advice = "\nIf `orchestra member list` on a master shows it as a learner, remove it there."
+                peer_port = masters_ports_advice([MachinePurpose().peer_port])
+                advice = "".join(f"\n{line}" for line in closed_ports) + (
+                    f"\nMasters must reach each other in both directions: {peer_port}."
+                    "\nIf `orchestra member list` on a master shows it as a learner, remove it there."
+                )
             raise OrchestraError(f"this machine has not joined: {error}{advice}") from error
 
     async def _keep_node_running(self) -> None:

@@ -15,6 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError, Unauthorized
 from orchestra.client import Client
 from orchestra.client.credentials import Credentials
+from orchestra.hosts.doctor.firewalls import closed_ports_advice, masters_ports_advice
+from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS, MASTER
@@ -50,12 +52,20 @@ async def role_of_token(join: JoinString) -> str:
     except Unauthorized:
         raise
     except ApiError as error:
+        ports = dict.fromkeys(MachinePurpose(flags={MASTER: {"listen": it}}).api_port for it in join.masters)
         raise OrchestraError(
-            f"cannot reach the cluster at {masters}: check the network and the firewall there, or get a new "
+            f"cannot reach the cluster at {masters}: {masters_ports_advice([*ports])}. Get a new "
             "join string if its address has changed. If the masters are behind NAT, this machine needs an "
             f"invitation first: see `orchestra mesh request --help` ({error})"
         ) from error
     raise AssertionError("a master has accepted an empty key")
+
+
+def firewall_advice(machine: RemoteHost) -> list[str]:
+    """Returns how to open the ports that the machine's firewall closes to the cluster's other machines."""
+    host = machine.host
+    purpose = MachinePurpose(host.roles, flags={MASTER: host.master, AGENT: host.agent})
+    return closed_ports_advice(machine.facts.firewalls, purpose)
 
 
 def _data_dir(machine: RemoteHost) -> Path:

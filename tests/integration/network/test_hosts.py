@@ -63,7 +63,7 @@ class Hosts(NetnsCluster):
             *flags,
         )
 
-    def agent(self, name, *flags):
+    def agent(self, name, *flags, through=()):
         self.start(
             name,
             "agent",
@@ -72,6 +72,7 @@ class Hosts(NetnsCluster):
             f"--data-dir={name}",
             "--stop-pods",
             *flags,
+            through=through,
         )
 
     def up(self, *flags):
@@ -248,6 +249,15 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         assert hosts.sh("d", "nft list tables") == "table ip theirs\n"
         with hosts.network.entered("a"):
             becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
+        # Once the machines are fixed, the same agents give the same pods addresses of their own.
+        hosts.sh("c", "ip address delete 10.244.200.1/24 dev eth0")
+        hosts.sh("d", "nft delete table ip theirs")
+        for name in "cd":
+            until(lambda name=name: hosts.get("m", "pod", name)["status"]["podIP"], lambda ip: "10.244." in ip)
+        with hosts.network.entered("a"):
+            becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
+        statuses = [pod["status"]["containerStatuses"][0] for pod in hosts.get("m", "pods")["items"]]
+        assert [each["restartCount"] for each in statuses] == [0, 0, 1, 1]
         hosts.stop("b", signal.SIGKILL)
         hosts.agent("b", "--network=host")
         until(lambda: hosts.get("m", "pod", "b")["status"]["reason"], lambda found: found == "PodNetworkLost")

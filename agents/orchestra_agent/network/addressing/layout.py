@@ -67,6 +67,20 @@ MESH_RULE_PRIORITIES: Final = _MeshRulePriorities()
 
 
 @dataclass(frozen=True)
+class DeviceRange:
+    """The addresses behind a tunnel's device, for a firewall that cannot match the device itself.
+
+    The tunnel's own nftables table drops packets that have such a source, but arrive at another device.
+    """
+
+    cidr: IpNetwork
+    # The UDP port of the machine that these addresses need, or 0 if the tunnel's table chooses the ports.
+    udp_port: int = 0
+    # Whether the node forwards packets from and to these addresses.
+    is_relayed: bool = False
+
+
+@dataclass(frozen=True)
 class KernelNames:
     """The names of one node's devices and tables, which differ between nodes that share a kernel."""
 

@@ -1,7 +1,8 @@
 """The node's membership in the mesh: its invitation, and the nodes whose traffic it must encrypt."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Factory, OnDemand
@@ -9,6 +10,7 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import DeviceRange
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
@@ -21,8 +23,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.mesh")
 
-# Makes the machine's iptables firewall accept packets. It takes an owner, and matches by built-in chain.
-AcceptInFirewall = Callable[[str, dict[str, list[str]]], None]
+# `FirewallMonitor.accept`.
+AcceptInFirewall = Callable[[str, dict[str, list[str]], Sequence[DeviceRange]], None]
 
 
 def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
@@ -130,7 +132,7 @@ class MeshMembership:
         from google.protobuf.message import DecodeError
 
         from orchestra.pb import mesh_v1_pb2 as pb
-        from orchestra_agent.network.mesh.guard import firewall_matches
+        from orchestra_agent.network.mesh.guard import PROBE_PORT, firewall_matches
 
         try:
             mesh = pb.Mesh.FromString(encoded)
@@ -138,5 +140,6 @@ class MeshMembership:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
         context.address.registered = _own_address_in(mesh, context.settings.name)
-        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {})
+        members = [DeviceRange(ip_network(mesh.cidr), PROBE_PORT, is_relayed=True)] if mesh.cidr else []
+        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {}, members)
         await node.configure(mesh)

@@ -5,6 +5,7 @@ which is much faster than starting a process. All functions block.
 """
 
 import errno
+import hashlib
 import os
 import socket
 import struct
@@ -60,6 +61,8 @@ _BATCH_END = 17
 _BATCH_HEAD: Final = struct.pack("!BBH", socket.AF_UNSPEC, 0, _SUBSYSTEM)
 # The prefix of the table names of all agents.
 _AGENT_TABLE_PREFIX: Final = b"orchestra-"
+# The table of firewalld, in the family inet.
+FIREWALLD_TABLE: Final = "firewalld"
 _NFT_TIMEOUT_SECONDS: Final = 120.0
 # An error message of nft is cut to this length.
 _ERROR_CHARS: Final = 300
@@ -134,6 +137,18 @@ def has_rules(version: int, table: str, chain: str) -> bool:
 def has_table(version: int, table: str) -> bool:
     """Whether a table exists. `version` is its IP version, or 0 for the family inet. Raises: OSError."""
     return _exists(_GETTABLE, version, encode_attribute(_TABLE, table), flags=0)
+
+
+def has_firewalld() -> bool:
+    """Whether firewalld filters packets with nftables. Raises: OSError."""
+    return has_table(0, FIREWALLD_TABLE)
+
+
+def digest_of_rules(table: str) -> bytes:
+    """Returns bytes that change with the rules of a table of the family inet. Raises: OSError."""
+    rules = _query(_GETRULE, INET, encode_attribute(_TABLE, table), DUMP)
+    # struct nfgenmsg has a counter of the transactions in all tables.
+    return hashlib.sha256(b"".join(rule[_NFGENMSG_BYTES:] for rule in rules)).digest()
 
 
 def has_foreign_tables() -> bool:

@@ -1,9 +1,9 @@
 """Makes the machine's firewall accept pods' packets if possible, and tests whether they really pass.
 
 The agent has its own nftables table, but a rule there cannot accept a packet that a firewall drops. So it
-adds accept rules to iptables, which Docker and ufw use. To detect drops by any other firewall, it creates two
-temporary network namespaces, connects them like pods, and sends real packets. The result is reported in the
-Node condition PodNetwork.
+adds accept rules to iptables, which Docker and ufw use, and to firewalld. To detect drops by any other
+firewall, it creates two temporary network namespaces, connects them like pods, and sends real packets. The
+result is reported in the Node condition PodNetwork.
 
 The firewall's explicit rules for incoming connections are applied to the cluster's ports by `IncomingRules`.
 """
@@ -14,6 +14,8 @@ import os
 import select
 import socket
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import in_thread
@@ -21,7 +23,7 @@ from orchestra.base.log import get_logger
 from orchestra.linux.ip import Ip
 from orchestra.linux.rtnetlink import family_of
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import NetworkLayout
+from orchestra_agent.network.addressing.layout import DeviceRange, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables, nftables
 from orchestra_agent.network.pod_network.links import PodLinks
@@ -29,6 +31,7 @@ from orchestra_agent.network.services.port_events import REPORT_AGAIN_S
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
+    from orchestra_agent.network.netfilter.firewalld import FirewalldRules
     from orchestra_agent.network.routing.incoming_rules import IncomingRules
 
 log = get_logger("agent.network")
@@ -43,6 +46,8 @@ _POLL_SECONDS: Final = 3.0
 _DEBOUNCE_SECONDS: Final = 0.5
 # How often the copies of the incoming rules are looked for, and unknown rules are compared with new ports.
 _AUDIT_SECONDS: Final = 15.0
+# How long after a failure firewalld is configured again, unless its rules change earlier.
+_FIREWALLD_RETRY_SECONDS: Final = 60.0
 
 
 class FirewallMonitor:
@@ -71,22 +76,29 @@ class FirewallMonitor:
         self._ports: frozenset[int] | None = None
         # The matches from the calls of `accept`, by their owner and then by built-in chain.
         self._matches: dict[str, dict[str, list[str]]] = {}
+        self._ranges: dict[str, Sequence[DeviceRange]] = {}
+        self._firewalld: FirewalldRules | None = None
+        # Why firewalld could not be configured, or "", and the event loop's time of the next attempt.
+        self._firewalld_error = ""
+        self._firewalld_retry_at = 0.0
         self._check_needed = asyncio.Event()
         self._check_needed.set()
         pods.rules.on_foreign_change = self._check_needed.set
 
     def open_ports(self, ports: frozenset[int]) -> None:
-        """Makes iptables accept all clients at these TCP ports, on which the node's ingress proxy listens."""
+        """Makes the firewall accept all clients at these TCP ports, on which the ingress proxy listens."""
         if ports != self._ports:
             self._ports = ports
             self._check_needed.set()
 
-    def accept(self, owner: str, matches: dict[str, list[str]]) -> None:
-        """Makes iptables accept further packets, in place of those from the owner's previous call.
+    def accept(self, owner: str, matches: dict[str, list[str]], behind: Sequence[DeviceRange] = ()) -> None:
+        """Makes the firewall accept further packets, in place of those from the owner's previous call.
 
-        `matches` has the conditions of rules, such as "-p udp -m udp --dport 53", by built-in chain.
+        `matches` has the conditions of rules, such as "-p udp -m udp --dport 53", by built-in chain. If
+        some name a device, `behind` has the addresses behind it.
         """
-        if matches != self._matches.get(owner, {}):
+        if matches != self._matches.get(owner, {}) or behind != self._ranges.get(owner, ()):
+            self._ranges[owner] = behind
             self._matches[owner] = matches
             self._check_needed.set()
 
@@ -137,8 +149,8 @@ class FirewallMonitor:
                 log.warning(message)
                 self._record_event(RecordEvent("Warning", "FirewallRuleNotApplied", message, container=""))
 
-    async def check(self, layout: NetworkLayout) -> str:
-        """Adds the accept rules to iptables. Returns a message about packets that are still dropped, or "".
+    async def check(self, layout: NetworkLayout, *, only_primary_family: bool = False) -> str:
+        """Adds the accept rules. Returns a message about packets that are still dropped, or "".
 
         The agent's own nftables rules must be in the kernel. Raises: OSError.
         """
@@ -158,13 +170,43 @@ class FirewallMonitor:
                 )
         except OSError as error:
             log.warning("cannot add rules for pods to the firewall", why=error)
+        has_firewalld = await asyncio.to_thread(nftables.has_firewalld)
+        self._firewalld_error = ""
+        if has_firewalld:
+            await self._configure_firewalld(layout, matches.get("INPUT", ()))
+        if only_primary_family:
+            layout = replace(layout, families=layout.families[:1])
         async with self._pods.device_lock:
             # The test needs two unused addresses, one for each temporary namespace.
             pod_numbers = self._pods.pool.free_numbers(layout)[-2:]
             if len(pod_numbers) < 2:
                 # The node is full, so the last result stands.
                 return self.problem
-            return await in_thread(find_dropped_traffic, layout, pod_numbers)
+            dropped = await in_thread(find_dropped_traffic, layout, pod_numbers)
+        if not dropped:
+            return ""
+        remedy = "let it accept the traffic of the devices orch*"
+        if self._firewalld_error:
+            remedy = f"repair firewalld, which the agent cannot configure ({self._firewalld_error})"
+        elif has_firewalld:
+            remedy += ", and keep firewalld's StrictForwardPorts off"
+        return f'{dropped}: {remedy} ("Firewalls" in docs/concepts/network.md)'
+
+    async def _configure_firewalld(self, layout: NetworkLayout, input_matches: Sequence[str]) -> None:
+        # Imported here, so that an agent on a machine without firewalld does not load it.
+        from orchestra_agent.network.netfilter import firewalld
+
+        self._firewalld = self._firewalld or firewalld.FirewalldRules()
+        ranges = [each for of_owner in self._ranges.values() for each in of_owner]
+        wanted = firewalld.wanted_rules(layout, self._ports or (), input_matches, ranges)
+        update = partial(self._firewalld.update, layout.names, wanted, keeps_ports=self._ports is None)
+        try:
+            if await in_thread(update):
+                log.info("updated the rules in firewalld that accept pods' packets and the node's ports")
+        except OSError as error:
+            self._firewalld_error = str(error)
+            self._firewalld_retry_at = asyncio.get_running_loop().time() + _FIREWALLD_RETRY_SECONDS
+            log.warning("cannot add rules for pods to firewalld", why=error)
 
     async def run(self, layout_lock: asyncio.Lock) -> None:
         """Checks after each change of another program's rules, until it is cancelled.
@@ -178,6 +220,8 @@ class FirewallMonitor:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_POLL_SECONDS):
                     await self._check_needed.wait()
+            if self._firewalld_error and asyncio.get_running_loop().time() >= self._firewalld_retry_at:
+                self._check_needed.set()
             previous_fingerprint = fingerprint
             fingerprint = await self._legacy_fingerprint(previous_fingerprint)
             if fingerprint == previous_fingerprint and not self._check_needed.is_set():
@@ -261,10 +305,7 @@ def find_dropped_traffic(layout: NetworkLayout, pod_numbers: Sequence[int]) -> s
             ):
                 if not any(_datagram_arrives(sender, receiver, destination) for _ in range(_SEND_ATTEMPTS)):
                     packets = "packets" if len(layout.families) == 1 else f"IPv{family.version} packets"
-                    return (
-                        f"this machine's firewall drops {packets} {description}: let it accept the traffic "
-                        'of the devices orch* ("Firewalls" in docs/concepts/network.md)'
-                    )
+                    return f"this machine's firewall drops {packets} {description}"
     return ""
 
 

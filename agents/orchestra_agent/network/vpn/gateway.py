@@ -24,7 +24,7 @@ from orchestra.objects.network.sites import public_host
 from orchestra.objects.network.wireguard import vpn
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.layout import FamilyRanges, NetworkLayout
+from orchestra_agent.network.addressing.layout import DeviceRange, FamilyRanges, NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.keys import KeyPair
@@ -131,7 +131,11 @@ class VpnGateway(Actor):
         # A firewall that drops by default already forwards the packets of Services and pods.
         inputs = [f"-p udp -m udp --dport {vpn.VPN_PORT}", f"-i {self._names.vpn_device}"]
         matches = {"INPUT": inputs, "OUTPUT": [f"-p udp -m udp --sport {vpn.VPN_PORT}"]}
-        self._network.firewall.accept("vpn", {} if config is None else matches)
+        if config is None:
+            self._network.firewall.accept("vpn", {})
+        else:
+            clients = [DeviceRange(vpn.client_range(IPv4Network(config.cidr), each)) for each in (4, 6)]
+            self._network.firewall.accept("vpn", matches, clients)
         self.wake()
 
     def wake(self) -> None:

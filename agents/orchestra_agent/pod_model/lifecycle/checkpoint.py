@@ -54,6 +54,8 @@ _ATTRIBUTE_BY_KEY: Mapping[str, str] = MappingProxyType({
 })  # fmt: skip
 # Attributes of ContainerState that few containers use. They are not stored while they are None or 0.
 _OPTIONAL_ATTRIBUTES = ("health", "stop_reason", "used_restarts")
+# Likewise for PodState.
+_OPTIONAL_POD_ATTRIBUTES = ("predates_pod_network", "replaces_sandbox")
 # The dataclasses that a state contains, by the class name under which the values of their fields are stored.
 _RECORDS: Mapping[str, Callable[..., object]] = MappingProxyType({
     record.__name__: record for record in (Termination, Health, HealthCheck)
@@ -76,7 +78,7 @@ def dump(state: PodState, pod: core.Pod, ports: Mapping[str, Sequence[HostPort]]
         "machine": {
             _KEY_BY_ATTRIBUTE.get(name, name): _encode_value(value)
             for name, value in vars(state).items()
-            if name not in _DERIVED_ATTRIBUTES
+            if name not in _DERIVED_ATTRIBUTES and (value or name not in _OPTIONAL_POD_ATTRIBUTES)
         },
         "ports": {
             name: [[getattr(port, field.name) for field in fields(port)] for port in container_ports]
@@ -146,6 +148,7 @@ def load(text: str, backoff: BackoffPlan) -> tuple[PodMachine, core.Pod, dict[st
         raise ValueError(f"the pod in the checkpoint cannot be read: {error}") from error
     machine = PodMachine(plan_of(pod, backoff))
     _restore(machine.state, data["machine"], vars(machine.state))
+    machine.state.predates_pod_network |= "addresses" not in data["machine"]
     for container in machine.state.containers:
         stored = data["containers"].get(container.plan.name, {"results": []})
         results = stored.pop("results")

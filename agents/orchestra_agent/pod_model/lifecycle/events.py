@@ -72,6 +72,19 @@ class SandboxFailed:
 
 
 @dataclass(frozen=True, slots=True)
+class PodNetworkReady:
+    """The pod shares the node's network for lack of a pod network, and the node has one now."""
+
+    # Whether the pod stays where it is for as long as its containers run.
+    only_if_failing: bool
+
+
+@dataclass(frozen=True, slots=True)
+class SandboxDiscarded:
+    """The sandbox on the node's network is gone, and the pod has addresses for a new one."""
+
+
+@dataclass(frozen=True, slots=True)
 class SandboxClosed:
     """The sandbox is gone, with every process of the pod."""
 
@@ -269,6 +282,8 @@ class TimerFired:
 Event: TypeAlias = (
     SandboxOpened
     | SandboxFailed
+    | PodNetworkReady
+    | SandboxDiscarded
     | SandboxClosed
     | Pulling
     | ImagesReady

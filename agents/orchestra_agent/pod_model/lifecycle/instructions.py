@@ -16,6 +16,11 @@ class OpenSandbox:
 
 
 @dataclass(frozen=True, slots=True)
+class DiscardSandbox:
+    """Remove the sandbox but keep the volumes, and get the pod addresses. The outcome is SandboxDiscarded."""
+
+
+@dataclass(frozen=True, slots=True)
 class CloseSandbox:
     """Remove the sandbox, and release its volumes, addresses and images. The outcome is SandboxClosed."""
 
@@ -128,6 +133,7 @@ class RemovePod:
 
 Instruction: TypeAlias = (
     OpenSandbox
+    | DiscardSandbox
     | CloseSandbox
     | StartContainer
     | SignalContainer

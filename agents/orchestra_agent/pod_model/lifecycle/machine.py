@@ -6,7 +6,7 @@ module decides about their order and about the whole pod.
 
 - A pod's `Stage` is OPENING and then RUNNING, or RESTARTING after a container's `restartPolicyRules` have
   asked to restart all containers. It ends through DRAINING (only after a deletion), STOPPING, CLOSING and
-  CLOSED.
+  CLOSED. A pod that moves to the pod network goes through RESTARTING back to OPENING.
 - Events about a container carry the number of its run, so that a late event about an earlier run is ignored.
 - A sidecar is `initialized` once it runs and has passed its startup probe, if any. An init container lets the
   next container start once it `is_init_complete`: a sidecar must be initialized, and any other init
@@ -27,7 +27,9 @@ from orchestra_agent.pod_model.lifecycle.events import (
     Moment,
     PodDeleted,
     PodFailed,
+    PodNetworkReady,
     SandboxClosed,
+    SandboxDiscarded,
     SandboxFailed,
     SandboxOpened,
     Timer,
@@ -36,6 +38,7 @@ from orchestra_agent.pod_model.lifecycle.events import (
 from orchestra_agent.pod_model.lifecycle.instructions import (
     AwaitDrain,
     CloseSandbox,
+    DiscardSandbox,
     Instruction,
     OpenSandbox,
     RecordEvent,
@@ -117,6 +120,7 @@ class PodMachine:
         `resume`.
         """
         pod = self.state
+        pod.replaces_sandbox = False
         for container in pod.containers:
             if container.is_active:
                 container.last_termination = container.termination or container.last_termination
@@ -266,16 +270,56 @@ class PodMachine:
         pod = self.state
         if any(container.is_active for container in pod.containers):
             return
+        if pod.replaces_sandbox:
+            self._output.append(DiscardSandbox())
+            return
         wait_ns = pod.restart_at_ns - now.monotonic_ns
         if wait_ns > 0:
             self._set_pod_timer(Timer.POD_BACKOFF, wait_ns)
             return
-        pod.stage = Stage.RUNNING
+        self._start_over(Stage.RUNNING)
+        self._advance(now)
+
+    def _start_over(self, stage: Stage) -> None:
+        pod = self.state
+        pod.stage = stage
         for container in (*pod.init_containers, *pod.app_containers):
             container.phase = Phase.WAITING
             container.initialized = False
+        self._output.append(ReportStatus())
+
+    def _on_pod_network_ready(self, event: PodNetworkReady, now: Moment) -> None:
+        """Stops the containers for a start in a new sandbox, if their restart policies allow it.
+
+        A pod that runs to completion, such as a Job's, would lose its work, and so moves only if it fails.
+        """
+        pod = self.state
+        containers = (*pod.init_containers, *pod.app_containers)
+        if pod.stage is not Stage.RUNNING or any(each.phase is Phase.DONE for each in pod.app_containers):
+            return
+        if any(each.run and each.plan.restart_policy == "Never" for each in containers):
+            return
+        is_failing = any(each.phase is Phase.BACKOFF for each in containers)
+        runs_forever = all(each.plan.restart_policy == "Always" for each in pod.app_containers)
+        if not is_failing and (event.only_if_failing or not runs_forever):
+            return
+        message = "The node has a pod network now: the pod restarts with an address of its own"
+        self._output.append(RecordEvent("Normal", "SandboxChanged", message, container=""))
+        pod.stage = Stage.RESTARTING
+        pod.replaces_sandbox = True
+        for container in pod.containers:
+            if container.phase is Phase.RUNNING:
+                self._containers.stops.stop(container, now, pod.grace_ns)
+            elif container.phase is Phase.BACKOFF:
+                container.phase = Phase.DONE
         self._advance(now)
         self._output.append(ReportStatus())
+
+    def _on_sandbox_discarded(self, event: Event, now: Moment) -> None:
+        if self.state.stage is Stage.RESTARTING:
+            self.state.replaces_sandbox = False
+            self._start_over(Stage.OPENING)
+            self._output.append(OpenSandbox())
 
     # -- the end of the pod --------------------------------------------------------------------------
 
@@ -383,6 +427,8 @@ class PodMachine:
 _TRANSITIONS: dict[object, Callable[..., None]] = {
     SandboxOpened: PodMachine._on_sandbox_opened,
     SandboxFailed: PodMachine._on_sandbox_failed,
+    PodNetworkReady: PodMachine._on_pod_network_ready,
+    SandboxDiscarded: PodMachine._on_sandbox_discarded,
     SandboxClosed: PodMachine._on_sandbox_closed,
     ContainersAdded: PodMachine._on_containers_added,
     PodDeleted: PodMachine._on_deleted,

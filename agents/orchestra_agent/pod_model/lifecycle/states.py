@@ -27,7 +27,7 @@ class Stage(Enum):
     RUNNING = "running"
     DRAINING = "draining"  # it was deleted, but keeps running while all nodes remove it from Services
     STOPPING = "stopping"  # its containers are being stopped
-    RESTARTING = "restarting"  # all containers are killed and restart, by a RestartAllContainers rule
+    RESTARTING = "restarting"  # all containers restart, by a RestartAllContainers rule or in a new sandbox
     CLOSING = "closing"  # all containers have exited, and its sandbox is being removed
     CLOSED = "closed"  # it has ended, and is kept until it is deleted
 
@@ -256,6 +256,10 @@ class PodState:
         # Whether a NetworkPolicy selected the pod when the node admitted it. Such a pod is rejected unless it
         # gets a network namespace of its own, in which the policy can be enforced.
         self.selected_by_policy = False
+        # Whether a pod in stage RESTARTING moves from the node's network to a new sandbox in the pod network.
+        self.replaces_sandbox = False
+        # Whether a release without any pod network has started the pod, which may thus rely on the node's.
+        self.predates_pod_network = False
 
     @property
     def containers(self) -> list[ContainerState]:

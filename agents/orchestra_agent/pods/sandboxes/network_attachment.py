@@ -174,6 +174,20 @@ class NetworkAttachment:
         return not self.has_own_namespace and not self.can_have_own_namespace
 
     @property
+    def can_move_to_pod_network(self) -> bool:
+        """Whether the pod shares the node's network only because there was no pod network when it started."""
+        # On a rootless node, `choose_network` has decided, and the fallback goes on serving such a pod.
+        return (
+            not self.has_own_namespace and self.can_have_own_namespace and not netns.pod_network.is_rootless
+        )
+
+    async def move_to_pod_network(self) -> events.PodFailed | None:
+        """Trades the ports of the node for addresses, once the sandbox is closed. Returns like `reserve`."""
+        release_ports(self._reserved_ports, self._context.ports)
+        self._reserved_ports = {}
+        return await self.reserve()
+
+    @property
     def has_cluster_ips(self) -> bool:
         """Whether the pod reaches cluster IPs and the node's DNS server."""
         return self._pod_network.layout is not None and (

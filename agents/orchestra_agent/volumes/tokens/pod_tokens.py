@@ -163,6 +163,11 @@ class PodTokens:
                 self._fetched_in_epoch = epoch
                 self._due_ns = began_ns + seconds * NS_PER_SECOND // 2
 
+    async def rewrite(self) -> None:
+        """Writes the files again, because the addresses at which the pod reaches the masters have changed."""
+        self._fetched_in_epoch = None
+        await self.refresh()
+
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
         """Fetches all tokens. Returns the shortest lifetime among them, in seconds."""
         shortest = TOKEN_SECONDS
