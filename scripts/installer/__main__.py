@@ -148,6 +148,23 @@ def _from_npm(name: str, package: Path) -> None:
     make_once(name, sources, install)
 
 
+def _unpack_packages(packages: set[str], root: Path) -> None:
+    """Replaces the folder `root` by one with the files of Debian's packages."""
+    with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+        run(*APT, "download", *packages, cwd=work)
+        made = Path(work, "root")
+        for name in ("bin", "sbin", "lib", "lib64"):
+            (made / "usr" / name).mkdir(parents=True)
+            (made / name).symlink_to(f"usr/{name}")
+        # No file keeps its set-uid bit.
+        each = (
+            'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
+        )
+        run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
+        shutil.rmtree(root, ignore_errors=True)
+        made.rename(root)
+
+
 def _debian_root() -> None:
     """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
     source = EXTERNAL_TOOLS / "debian-packages.txt"
@@ -166,19 +183,7 @@ def _debian_root() -> None:
         plan = run(*APT, *on_an_empty_machine, "--simulate", "install", "--no-install-recommends", *wanted)
         # Perl and ICU are large, and no program of the images loads them.
         libraries = re.findall(r"^Inst (z?lib(?!perl|icu)\S+)", plan, re.MULTILINE)
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            run(*APT, "download", *{*wanted, *libraries}, cwd=work)
-            made = Path(work, "root")
-            for name in ("bin", "sbin", "lib", "lib64"):
-                (made / "usr" / name).mkdir(parents=True)
-                (made / name).symlink_to(f"usr/{name}")
-            # No file keeps its set-uid bit.
-            each = (
-                'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
-            )
-            run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
-            shutil.rmtree(root, ignore_errors=True)
-            made.rename(root)
+        _unpack_packages({*wanted, *libraries}, root)
 
     make_once(root.name, [source], unpack)
 
@@ -196,11 +201,7 @@ def _firewalld_files() -> None:
         if os.geteuid() == 0:
             run(*APT, "update")
         plan = run(*APT, "--simulate", "install", "--no-install-recommends", *wanted)
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            run(*APT, "download", *{*wanted, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, cwd=work)
-            run("bash", "-ec", 'for deb in *.deb; do dpkg-deb --extract "$deb" root; done', cwd=work)
-            shutil.rmtree(root, ignore_errors=True)
-            Path(work, "root").rename(root)
+        _unpack_packages({*wanted, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, root)
 
     make_once(root.name, [source], unpack)
 

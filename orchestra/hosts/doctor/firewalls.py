@@ -133,7 +133,7 @@ def closed_ports_advice(firewalls: Iterable[FirewallChain], purpose: MachinePurp
             ports = ", ".join(f"{port} ({port.use})" for port in closed)
             when = "" if each.owner in SAVING_FIREWALLS else ", now and at each boot"
             command = open_ports_command(each.owner, closed, each.chain)
-            advice.append(f"{each.owner} keeps other machines from {ports}. Run as root{when}: {command}")
+            advice.append(f"{each.owner} has no rule for {ports}. Run as root{when}: {command}")
     return list(dict.fromkeys(advice))
 
 

@@ -72,7 +72,8 @@ def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):
         wall.cmd("--zone=trusted", "--add-source=10.88.0.0/16")
         zones = wall.cmd("--list-all-zones")
         hosts.master("--pod-cidr=10.200.0.0/16,fd01::/56", "--service-cidr=10.96.0.0/16,fd02::/112")
-        hosts.agent("a", through=wall.through)
+        # A mount at /etc would cover the resolv.conf of pods without an image.
+        hosts.agent("a", through=(*wall.through, "unshare", "-m", "sh", "-ec", 'umount -l /etc; exec "$@"', "-"))
         hosts.agent("b")
         hosts.until_reasons("Mixed", "Mixed")
         assert wall.cmd("--list-all-zones") == zones

@@ -1,6 +1,7 @@
 """The pod network on several hosts. a and b share a network; c is behind a router; m is the master, and no node."""
 
 import json
+import shutil
 import signal
 import socket
 import sys
@@ -262,3 +263,20 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         hosts.agent("b", "--network=host")
         until(lambda: hosts.get("m", "pod", "b")["status"]["reason"], lambda found: found == "PodNetworkLost")
         assert hosts.sh("b", "nft list tables") == ""
+
+
+def test_a_node_gets_its_pod_network_when_nft_is_installed(tmp_path):
+    nft = tmp_path / "nft"
+    shutil.copy(shutil.which("nft"), nft)
+    nft.chmod(0o644)
+    hide_nft = f'mount --bind {nft} {shutil.which("nft")}; exec "$@"'
+    with Hosts(tmp_path, "a") as hosts:
+        hosts.master()
+        hosts.agent("a", through=("unshare", "-m", "sh", "-ec", hide_nft, "-"))
+        until(lambda: hosts.conditions()[0]["message"], lambda found: "nft is missing" in found)
+        assert hosts.apply(service(), netexec("a", "a")) == {"a": [hosts.addresses["a"]]}
+        nft.chmod(0o755)
+        ip = until(lambda: hosts.get("m", "pod", "a")["status"]["podIP"], lambda found: "10.244." in found)
+        with hosts.network.entered("a"):
+            becomes(lambda: pods_in(dial(ip, "web", 80)), {"a"})
+        assert hosts.get("m", "node", "a")["metadata"]["labels"]["orchestra.dev/network"] == "pods"

@@ -15,7 +15,7 @@ from orchestra.hosts.doctor.between_hosts import (
     paths_to_probe,
 )
 from orchestra.hosts.doctor.facts import ClockOffset, MachineFacts, parse_facts
-from orchestra.hosts.doctor.firewalls import find_dropping_chains
+from orchestra.hosts.doctor.firewalls import closed_ports_advice, find_dropping_chains
 from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.fleet.preflight import installation_findings
@@ -157,3 +157,25 @@ def test_python_is_a_fault_only_where_none_can_be_brought(arch: str, version: tu
 
 def test_a_default_route_without_a_gateway_is_no_local_network() -> None:
     assert read("route Iface\nroute ppp0 00000000 00000000 1 0 0 0 00000000").networks == ()
+
+
+@pytest.mark.parametrize(
+    ("table", "command", "fix"),
+    [
+        (
+            "inet firewalld",
+            "root: firewall-cmd --add-port=7071/tcp --add-port=4789/udp && firewall-cmd --permanent --add-port=7071",
+            "firewall-cmd --add-port=4789/udp && firewall-cmd --permanent --add-port=4789/udp",
+        ),
+        ("ip ufw-before", "root: ufw allow 7071/tcp && ufw allow 4789/udp", "ufw allow 4789/udp"),
+        ("inet mine", "at each boot: nft insert rule inet mine in tcp dport 7071 accept && nft", ""),
+    ],
+)
+def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, command, fix) -> None:
+    rules = [f"table {table} {{", "chain in {", "type filter hook input priority 0; policy drop;"]
+    firewalls = find_dropping_chains([*rules, "tcp dport { 22, 7070 } accept"], [])
+    (advice,) = closed_ports_advice(firewalls, BOTH)
+    assert command in advice and "7070" not in advice
+    assert "7071" not in closed_ports_advice(firewalls, NODE)[0]
+    hosts = [peer(1), peer(2, firewalls=firewalls)]
+    assert [each.fix for _, each in blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])] == [fix]

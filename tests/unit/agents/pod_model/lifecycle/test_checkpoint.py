@@ -14,7 +14,8 @@ STORED = """{
     "stop_at_ns": 4, "failed": {"tuple": ["Evicted", "no memory"]}, "opening_message": "no volume",
     "again_at_ns": 5, "resize": {"tuple": ["PodResizePending", "Deferred", "no room"]},
     "resize_generation": 6, "resize_error": "busy", "pod_limits": {"tuple": [7, 8, 9]},
-    "addresses": {"tuple": ["10.0.0.2"]}, "was_selected": true, "in_host_namespace": true
+    "addresses": {"tuple": ["10.0.0.2"]}, "was_selected": true, "in_host_namespace": true,
+    "replaces_sandbox": true, "predates_pod_network": true
   },
   "ports": {"a": [["http", 80, 8080, "TCP", "10.0.0.2", true]]},
   "containers": {"a": {

@@ -14,10 +14,12 @@ from orchestra_agent.pod_model.lifecycle.events import (
     Exited,
     Moment,
     PodDeleted,
+    PodNetworkReady,
     PostStartDone,
     PreStopDone,
     ProbeResult,
     SandboxClosed,
+    SandboxDiscarded,
     SandboxOpened,
     Started,
     StartFailed,
@@ -561,3 +563,47 @@ def test_a_deleted_pod_runs_only_its_readiness_probe_also_after_a_restart_of_the
     assert readiness_only in out
     assert bench.tell(ProbeResult("a", 1, ProbeType.LIVENESS, False)) == []
     assert readiness_only in bench.machine.resume(bench.now)
+
+
+def test_a_pod_moves_to_the_pod_network_in_a_new_sandbox() -> None:
+    bench = Bench(plan())
+    bench.tell(SandboxOpened())
+    bench.start()
+    assert kinds(bench.tell(PodNetworkReady(only_if_failing=False)))[-1] == "SignalContainer"
+    assert kinds(bench.exit(0))[-1] == "DiscardSandbox"
+    # An agent that restarts at this moment must not reuse the old sandbox.
+    assert kinds(bench.machine.resume(bench.now)) == ["DiscardSandbox"]
+    assert kinds(bench.tell(SandboxDiscarded())) == ["OpenSandbox"]
+    assert StartContainer("a", 2) in bench.tell(SandboxOpened())
+
+
+@pytest.mark.parametrize(
+    ("policies", "only_if_failing", "exits", "moves"),
+    [
+        (("Always",), True, (), False),
+        (("Always",), True, (1, 1), True),
+        (("OnFailure",), False, (), False),
+        (("OnFailure",), False, (1, 1), True),
+        (("OnFailure", "OnFailure"), False, (0,), False),
+        (("Always", "Never"), False, (1, 1), False),
+    ],
+)
+def test_a_move_to_the_pod_network_repeats_no_work(policies, only_if_failing, exits, moves) -> None:
+    bench = Bench(plan(*policies))
+    bench.tell(SandboxOpened())
+    for name in "ab":
+        bench.start(name)
+    for run, code in enumerate(exits, 1):
+        bench.start(run=run)
+        bench.exit(code, run=run)
+    bench.tell(PodNetworkReady(only_if_failing))
+    assert bench.machine.state.stage is (Stage.RESTARTING if moves else Stage.RUNNING)
+
+
+def test_a_pod_that_is_deleted_during_its_move_stays_down() -> None:
+    bench = Bench(plan())
+    bench.tell(SandboxOpened())
+    bench.start()
+    bench.tell(PodNetworkReady(only_if_failing=False))
+    bench.exit(0)
+    assert kinds(bench.tell(PodDeleted(NS), SandboxDiscarded())) == ["CloseSandbox"]
