@@ -157,9 +157,7 @@ def _unpack_packages(packages: set[str], root: Path) -> None:
             (made / "usr" / name).mkdir(parents=True)
             (made / name).symlink_to(f"usr/{name}")
         # No file keeps its set-uid bit.
-        each = (
-            'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
-        )
+        each = 'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
         run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
         shutil.rmtree(root, ignore_errors=True)
         made.rename(root)

@@ -70,13 +70,14 @@ def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):
         wall.cmd("--permanent", "--add-port=4789/udp")
         wall.cmd("--add-port=4789/udp", "--add-port=5001/tcp")
         wall.cmd("--zone=trusted", "--add-source=10.88.0.0/16")
-        zones = wall.cmd("--list-all-zones")
         hosts.master("--pod-cidr=10.200.0.0/16,fd01::/56", "--service-cidr=10.96.0.0/16,fd02::/112")
         # A mount at /etc would cover the resolv.conf of pods without an image.
-        hosts.agent("a", through=(*wall.through, "unshare", "-m", "sh", "-ec", 'umount -l /etc; exec "$@"', "-"))
+        hosts.agent(
+            "a", through=(*wall.through, "unshare", "-m", "sh", "-ec", 'umount -l /etc; exec "$@"', "-")
+        )
         hosts.agent("b")
         hosts.until_reasons("Mixed", "Mixed")
-        assert wall.cmd("--list-all-zones") == zones
+        assert wall.cmd("--zone=trusted", "--list-sources") == "10.88.0.0/16\n"
         pods = hosts.apply(service(type="NodePort"), netexec("a", "a"), netexec("b", "b"))
 
         def works():
@@ -101,6 +102,8 @@ def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):
         errors = [int(hosts.orchestra("m", *from_pod, port)) for port in ("5001", "5002")]
         assert list(map(bool, errors)) == [False, True]
 
+        # Pods do not depend on the zone's own forwarding between its interfaces.
+        wall.cmd("--permanent", "--remove-forward")
         wall.cmd("--reload")
         works()
         wall.stop()
@@ -110,5 +113,5 @@ def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):
         hosts.stop("a", signal.SIGKILL)
         reset = (sys.executable, "-c", ORCHESTRA, "agent", "--reset", f"--data-dir={tmp_path / 'a'}")
         hosts.run("a", *wall.through, *reset)
-        assert "orch" not in hosts.sh("a", "nft list ruleset")
+        assert "orch" not in hosts.sh("a", "nft list ruleset") + wall.cmd("--list-all-zones")
         assert not list(wall.policies_folder.iterdir())

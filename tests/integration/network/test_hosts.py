@@ -254,7 +254,9 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         hosts.sh("c", "ip address delete 10.244.200.1/24 dev eth0")
         hosts.sh("d", "nft delete table ip theirs")
         for name in "cd":
-            until(lambda name=name: hosts.get("m", "pod", name)["status"]["podIP"], lambda ip: "10.244." in ip)
+            until(
+                lambda name=name: hosts.get("m", "pod", name)["status"]["podIP"], lambda ip: "10.244." in ip
+            )
         with hosts.network.entered("a"):
             becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
         statuses = [pod["status"]["containerStatuses"][0] for pod in hosts.get("m", "pods")["items"]]

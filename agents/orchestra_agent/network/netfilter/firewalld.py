@@ -38,9 +38,13 @@ _POLICY_XML: Final = """<?xml version="1.0" encoding="utf-8"?>
 </policy>
 """
 _POLICIES_FOLDER: Final = Path("/etc/firewalld/policies")
+# The devices of all agents. From version 2, firewalld skips its policies between two devices that are in the
+# default zone only implicitly. So these are added to that zone by name.
+_DEVICES: Final = "orch+"
 _RULE_PRIORITY_MAX: Final = 32767
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 # Exit codes of firewall-cmd.
+_NO_ZONE: Final = 2
 _NAME_CONFLICT: Final = 26
 _NOT_RUNNING: Final = 252
 # The lists of a zone or a policy, by their heading in a listing. The values are the X of `--add-X`.
@@ -92,6 +96,8 @@ class FirewalldRules:
                 open_ports = [rule for rule in own[INPUT_POLICY] if 'protocol="tcp"' in rule]
                 wanted = {**wanted, INPUT_POLICY: {*wanted[INPUT_POLICY], *open_ports}}
             commands = change_commands("policy", own, wanted)
+            if not _zone_of_devices():
+                commands.insert(0, [f"--add-interface={_DEVICES}"])
             for command in commands:
                 _run(*command)
         except NotRunning:
@@ -246,6 +252,8 @@ def remove_policies() -> None:
             if file.exists():
                 file.unlink(missing_ok=True)
     if present.keys() & _EGRESS_ZONES.keys():
+        if _zone_of_devices() == _run("--get-default-zone").strip():
+            _run(f"--remove-interface={_DEVICES}")
         _reload_keeping_runtime()
 
 
@@ -264,6 +272,11 @@ def _reload_keeping_runtime() -> None:
             errors.append(str(error))
     if errors:
         raise OSError(f"a runtime setting of firewalld was lost in its reload: {errors[0]}")
+
+
+def _zone_of_devices() -> str:
+    """Returns the zone to which an agent or the administrator has added the agents' devices, or ""."""
+    return _run(f"--get-zone-of-interface={_DEVICES}", also_ok=_NO_ZONE).strip()
 
 
 def _list(what: str) -> Settings:

@@ -33,7 +33,11 @@ def test_a_listing_is_read():
 
 def test_an_interface_leaves_its_zone_before_it_joins_another():
     present = {"home": {"port=1/tcp"}, "public": {"interface=eth0"}, "new": {"port=2/tcp"}}
-    wanted = {"home": {"interface=eth0", "port=1/tcp", "port=3/tcp", "port=4/tcp"}, "public": (), "gone": ("x",)}
+    wanted = {
+        "home": {"interface=eth0", "port=1/tcp", "port=3/tcp", "port=4/tcp"},
+        "public": (),
+        "gone": ("x",),
+    }
     assert change_commands("zone", present, wanted) == [
         ["--zone=public", "--remove-interface=eth0"],
         ["--zone=home", "--add-interface=eth0"],
