@@ -175,7 +175,8 @@ def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, comma
     rules = [f"table {table} {{", "chain in {", "type filter hook input priority 0; policy drop;"]
     firewalls = find_dropping_chains([*rules, "tcp dport { 22, 7070 } accept"], [])
     (advice,) = closed_ports_advice(firewalls, BOTH)
-    assert command in advice and "7070" not in advice
+    assert command in advice
+    assert "7070" not in advice
     assert "7071" not in closed_ports_advice(firewalls, NODE)[0]
     hosts = [peer(1), peer(2, firewalls=firewalls)]
     assert [each.fix for _, each in blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])] == [fix]
