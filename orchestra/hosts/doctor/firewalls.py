@@ -106,7 +106,7 @@ def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort, host: s
 
 
 def open_port_fix(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
-    """Returns a script that opens a port for good, or "" unless the firewall is one that saves its rules."""
+    """Returns a script that opens a port permanently, or "" unless the firewall saves its rules."""
     owners = dict.fromkeys(each.owner for each in firewalls if each.hook == "input")
     return " && ".join(open_ports_command(owner, [port]) for owner in owners if owner in SAVING_FIREWALLS)
 
