@@ -148,6 +148,21 @@ def _from_npm(name: str, package: Path) -> None:
     make_once(name, sources, install)
 
 
+def _unpack_packages(packages: set[str], root: Path) -> None:
+    """Replaces the folder `root` by one with the files of Debian's packages."""
+    with tempfile.TemporaryDirectory(dir=TOOLS) as work:
+        run(*APT, "download", *packages, cwd=work)
+        made = Path(work, "root")
+        for name in ("bin", "sbin", "lib", "lib64"):
+            (made / "usr" / name).mkdir(parents=True)
+            (made / name).symlink_to(f"usr/{name}")
+        # No file keeps its set-uid bit.
+        each = 'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
+        run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
+        shutil.rmtree(root, ignore_errors=True)
+        made.rename(root)
+
+
 def _debian_root() -> None:
     """Unpacks packages for the images of tests into one folder. The machine gets neither them nor their services."""
     source = EXTERNAL_TOOLS / "debian-packages.txt"
@@ -166,19 +181,25 @@ def _debian_root() -> None:
         plan = run(*APT, *on_an_empty_machine, "--simulate", "install", "--no-install-recommends", *wanted)
         # Perl and ICU are large, and no program of the images loads them.
         libraries = re.findall(r"^Inst (z?lib(?!perl|icu)\S+)", plan, re.MULTILINE)
-        with tempfile.TemporaryDirectory(dir=TOOLS) as work:
-            run(*APT, "download", *{*wanted, *libraries}, cwd=work)
-            made = Path(work, "root")
-            for name in ("bin", "sbin", "lib", "lib64"):
-                (made / "usr" / name).mkdir(parents=True)
-                (made / name).symlink_to(f"usr/{name}")
-            # No file keeps its set-uid bit.
-            each = (
-                'dpkg-deb --fsys-tarfile "$deb" | tar -xC root --keep-directory-symlink --no-same-permissions'
-            )
-            run("bash", "-eo", "pipefail", "-c", f"for deb in *.deb; do {each}; done", cwd=work)
-            shutil.rmtree(root, ignore_errors=True)
-            made.rename(root)
+        _unpack_packages({*wanted, *libraries}, root)
+
+    make_once(root.name, [source], unpack)
+
+
+def _firewalld_files() -> None:
+    """Unpacks firewalld, and what the machine lacks for it. Tests mount the folder over the machine's files."""
+    source = EXTERNAL_TOOLS / "firewalld-packages.txt"
+    root = TOOLS / "firewalld-files"
+    wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
+
+    def unpack() -> None:
+        if not shutil.which("apt-get"):
+            raise NotInstalled("the tests run Debian's firewalld, and apt-get is missing")
+        say(f"unpacking Debian's firewalld into {root} (once)")
+        if os.geteuid() == 0:
+            run(*APT, "update")
+        plan = run(*APT, "--simulate", "install", "--no-install-recommends", *wanted)
+        _unpack_packages({*wanted, *re.findall(r"^Inst (\S+)", plan, re.MULTILINE)}, root)
 
     make_once(root.name, [source], unpack)
 
@@ -209,6 +230,7 @@ def main() -> int:
         "keycloak": keycloak.install,
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
+        "firewalld-files": _firewalld_files,
         **{name: partial(haproxies.install, name) for name in haproxies.SUITES},
     }
     steps += [step for name, step in other_steps.items() if name in names]

@@ -196,6 +196,7 @@ NAMES = [
     "keycloak",
     "page-tools",
     "debian-root",
+    "firewalld-files",
     "haproxy-bundled",
     "haproxy-newest",
     "kopf",

@@ -23,6 +23,8 @@ _FOREIGN_NETWORK: Final = (
     "the agent runs in a container that may not configure its network: "
     "give the container a network of its own, and the capabilities NET_ADMIN and SYS_ADMIN"
 )
+# The one result of `check_agent` that can change while the agent runs.
+NFT_MISSING: Final = "the program nft is missing: install the package nftables"
 
 
 def check_agent(network_flag: str, isolation: str) -> str:
@@ -42,7 +44,7 @@ def check_agent(network_flag: str, isolation: str) -> str:
     if isolation != NAMESPACES:
         return "the agent runs pods without namespaces"
     if not nftables.find_program():
-        return "the program nft is missing: install the package nftables, and restart the agent"
+        return NFT_MISSING
     return ""
 
 
@@ -96,6 +98,6 @@ def find_overlap(layout: NetworkLayout, routes: Iterable[Route], links: Mapping[
             if route.to[0] in cidr or (cidr[0] in route.to and route.via is None):
                 return (
                     f"the cluster's {flag} {cidr} overlaps this machine's network {route.to} on {device}: "
-                    "change one of them, and restart the agent"
+                    "change one of them"
                 )
     return ""
