@@ -244,9 +244,10 @@ async def upgrade(session: Session) -> int:
         if remote.facts.is_in_mesh:
             await ensure_wireguard(bundles, remote, dry_run=options.dry_run)
         is_current = build_of(remote.installed.release) == release and not remote.installed.fallback
+        copied = "" if options.dry_run else await copy_upgrade(bundles, remote)
         if options.dry_run and not is_current:
             remote.show_step(f"would go from {remote.installed.release} to {release}")
-        elif not options.dry_run and (copied := await copy_upgrade(bundles, remote)):
+        elif copied:
             release_by_host[remote] = copied
             remote.show_step("waits for its turn")
         else:

@@ -26,8 +26,15 @@ _HOST_LIBRARIES = re.compile(
 )
 
 # From the ELF specification.
-_PT_LOAD, _PT_DYNAMIC = 1, 2
-_DT_NULL, _DT_STRTAB, _DT_STRSZ, _DT_SONAME, _DT_RPATH, _DT_DEBUG, _DT_RUNPATH = 0, 5, 10, 14, 15, 21, 29
+_PT_LOAD = 1
+_PT_DYNAMIC = 2
+_DT_NULL = 0
+_DT_STRTAB = 5
+_DT_STRSZ = 10
+_DT_SONAME = 14
+_DT_RPATH = 15
+_DT_DEBUG = 21
+_DT_RUNPATH = 29
 _SEARCH_PATH = b"$ORIGIN/../lib\0"
 # Strings that may be overwritten with the search path, since the string table cannot grow in place. Compilers
 # put these weak symbols into every program, and a weak symbol that is not found stays null under any name.
