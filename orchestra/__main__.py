@@ -7,6 +7,7 @@ Python can run a folder that has this file, also inside a zip archive such as a 
 syntax that old Pythons parse, so that they get a clear error.
 """
 
+import os
 import sys
 from pathlib import Path
 
@@ -19,10 +20,11 @@ if __name__ == "__main__":
         sys.exit(main())
     if sys.version_info < _OLDEST_PYTHON:
         sys.exit("error: this command needs Python 3.9 or newer. `orchestra fleet up` needs none on the host")
+    if not sys.flags.dont_write_bytecode:
+        # In a checkout, the imports below would leave files that belong to root.
+        os.execv(sys.executable, [sys.executable, "-B", *sys.argv])
     source = Path(__file__).resolve().parents[1]
     sys.path[0] = str(source)
-    # The files would belong to root.
-    sys.dont_write_bytecode = True
     from orchestra import bootstrap
 
     sys.exit(bootstrap.main(source, sys.argv[1:]))
