@@ -15,6 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+NESTING_REMEDY: Final = (
+    "run `incus config set NAME security.nesting=true` on its host "
+    "(Proxmox: `pct set ID --features nesting=1`), and restart it"
+)
 _PROFILE_FILE: Final = "/etc/apparmor.d/orchestra-rootless"
 # A launcher's path is this prefix and its user's id.
 _LAUNCHER_PREFIX: Final = "/usr/local/libexec/orchestra/rootless-"
@@ -94,11 +98,7 @@ def explain_denial(rules: NamespaceRules, error: str, program: str) -> Denial:
         )
     # A container also shows its host's AppArmor sysctl, so this comes first.
     if rules.container.startswith("lxc"):
-        return Denial(
-            "this system container may not nest namespaces",
-            "run `incus config set NAME security.nesting=true` on its host (Proxmox: `pct set ID --features "
-            "nesting=1`), and restart it",
-        )
+        return Denial("this system container may not nest namespaces", NESTING_REMEDY)
     if rules.container:
         tool = "podman" if rules.container == "podman" else "docker"
         return Denial(

@@ -120,6 +120,7 @@ class MachineFacts:
     disks: Mapping[str, DiskFacts] = field(default_factory=dict)
     # The version of the kernel's ZFS module, if it is loaded.
     zfs_version: tuple[int, ...] = ()
+    nft_version: tuple[int, ...] = ()
     clock: ClockOffset = field(default_factory=ClockOffset)
     # Seconds since /etc/passwd was written, by the machine's own clock. That write is certainly in the past,
     # so a negative value shows that the clock is behind.
@@ -231,6 +232,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         boot_cmdline="".join(lines["boot_line"][:1]),
         disks=dict(_disks(lines["disk"])),
         zfs_version=_version(joined("zfs")),
+        nft_version=_version(joined("nft")),
         # `date` rounds down to a whole second, so the true time may be up to one second later.
         clock=ClockOffset(clock - finished_at, clock + 1 - started_at),
         system_age_seconds=clock - int(passwd_written_at or clock),

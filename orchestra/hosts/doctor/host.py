@@ -34,6 +34,7 @@ sync "$file.new"
 mv "$file.new" "$file"
 sync "$file" "$(dirname "$file")"
 """
+_NFT_VERSION_MIN: Final = (1, 0)
 # The command that installs nft, by package manager.
 _INSTALL_NFT: Final = {
     "apt-get": "apt-get update && apt-get install -y nftables",
@@ -198,6 +199,12 @@ def missing_nft_findings(facts: MachineFacts) -> Iterator[Finding]:
 
 def _network_tool_findings(facts: MachineFacts) -> Iterator[Finding]:
     yield from missing_nft_findings(facts)
+    if () < facts.nft_version < _NFT_VERSION_MIN:
+        yield Finding(
+            f"nft {'.'.join(map(str, facts.nft_version))} is too old, so pods get no addresses of their own",
+            "install nftables 1.0.2 or newer, or upgrade the distribution",
+            is_fatal=False,
+        )
     if facts.missing_modules:
         # The modules `*_queue` (NFQUEUE) are needed only to delay connections to a workload that is scaled to
         # zero.

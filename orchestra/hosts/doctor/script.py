@@ -44,6 +44,7 @@ done
 /opt/orchestra/current/bin/python -IS -c 'import os, sys
 print("release_python %d.%d.%d " % sys.version_info[:3] + os.path.realpath(sys.executable))'
 for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
+has nft && say nft "$(nft --version)"
 has restic && case $(restic version 2>&1) in
 "restic 0."?.* | "restic 0.1"[0-3].*) say program old-restic ;;
 *) say program restic ;;

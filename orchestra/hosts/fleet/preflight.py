@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.namespace_rules import NESTING_REMEDY
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
@@ -112,8 +113,7 @@ def installation_findings(host: ExaminedHost) -> Iterator[Finding]:
     if host.facts.lacks_nesting and AGENT in host.purpose.roles:
         yield Finding(
             "this system container may not nest containers, so containers with an image do not start",
-            "run `incus config set NAME security.nesting=true` on its host "
-            "(Proxmox: `pct set ID --features nesting=1`), and restart it",
+            NESTING_REMEDY,
             is_fatal=False,
         )
     if dns_subdomain(host.name):

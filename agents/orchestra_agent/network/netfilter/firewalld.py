@@ -1,7 +1,7 @@
 """Lets pods' packets through firewalld, and opens the ports that the agent serves.
 
-Two policies apply to the traffic of all zones, one to forwarded and one to incoming packets. So no other
-device and no address changes its zone, and pods reach those ports of the machine that its default zone opens. Their
+Two policies apply to the traffic of all zones, one to forwarded and one to incoming packets. So no device of
+the machine changes its zone, and pods reach those ports of the machine that its default zone opens. Their
 priority is positive, so a zone's explicit denial comes first. firewalld itself accepts replies, and
 connections whose destination was translated (DNAT).
 

@@ -200,3 +200,9 @@ def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, comma
     assert "7071" not in closed_ports_advice(firewalls, NODE)[0]
     hosts = [peer(1), peer(2, firewalls=firewalls)]
     assert [each.fix for _, each in blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])] == [fix]
+
+
+@pytest.mark.parametrize(("version", "count"), [("0.9.8", 1), ("1.0.2", 0)])
+def test_an_old_nft_is_named(version, count):
+    found = host_findings(read(f"nft nftables v{version} (E.D.S.)"), NODE)
+    assert sum(f"nft {version} is too old" in each.problem for each in found) == count
