@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
@@ -19,6 +19,7 @@ from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, 
 from orchestra.base.errors import Unavailable
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import BY_NUMBER, Kind, ObjectOrAnyT, ObjectT_co
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import api_v1_reads_pb2 as api
 
 if TYPE_CHECKING:
@@ -152,7 +153,7 @@ class BlockingReader:
         )
         try:
             response.ParseFromString(data)
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             raise BlockingCallError("the response is not a valid protobuf message") from error
         if WARNING in dict(metadata):
             raise BlockingCallError("the response has a warning")

@@ -9,11 +9,12 @@ from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from orchestra.objects.codec.excerpts import Path, excerpter
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, Kind, ObjectT, kind_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
+from orchestra.pb import PARSE_ERRORS
 
 if TYPE_CHECKING:
     from orchestra.pb import apiextensions, custom
@@ -38,7 +39,7 @@ def without_large_crd_schemas(kind: Kind, encoded: bytes) -> bytes:
         return encoded
     try:
         return _schema_remover()(encoded)
-    except DecodeError:
+    except PARSE_ERRORS:
         # The caller will report the corrupt bytes when it decodes the whole object.
         return encoded
 

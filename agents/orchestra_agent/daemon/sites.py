@@ -14,10 +14,9 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.supervisor import Branch
 from orchestra.base.log import get_logger
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.site_lease import SiteLeaseRenewer
@@ -152,7 +151,7 @@ class SiteSupport(Branch):
     def _restore_lease(self) -> None:
         try:
             saved = wire.SavedSiteLease.FromString(self._read(_LEASE_FILE))
-        except DecodeError:
+        except PARSE_ERRORS:
             log.warning("ignoring a damaged file", path=self._folder / _LEASE_FILE)
             return
         if saved.boot_id and saved.boot_id == self._boot_id and not self.lease.restore(saved):

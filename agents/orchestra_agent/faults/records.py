@@ -8,8 +8,7 @@ import os
 import time
 from pathlib import Path
 
-from google.protobuf.message import DecodeError
-
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.faults_v1_holders_pb2 import HeldFault
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 
@@ -74,7 +73,7 @@ class RecordFile:
         """Returns None if the file is incomplete, as after a power failure."""
         try:
             held = HeldFault.FromString(os.pread(self.fd, _BYTES_MAX, 0))
-        except DecodeError:
+        except PARSE_ERRORS:
             return None
         return held if held.order.id == self.path.name else None
 

@@ -9,12 +9,12 @@ from typing import Any, Final
 from google.protobuf import descriptor_pool
 from google.protobuf.descriptor import FileDescriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
-from google.protobuf.message import DecodeError
 from grpc_reflection.v1alpha import reflection_pb2 as pb
 
 from orchestra.aio.rpc.contract import Code, Context
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.base.errors import BadRequest
+from orchestra.pb import PARSE_ERRORS
 
 
 def _build_v1_pool() -> descriptor_pool.DescriptorPool:
@@ -64,7 +64,7 @@ class ReflectionService:
         async for data in requests:
             try:
                 request = pb.ServerReflectionRequest.FromString(data)
-            except DecodeError:
+            except PARSE_ERRORS:
                 raise BadRequest("the message is not a ServerReflectionRequest") from None
             yield self._answer(request).SerializeToString()
 

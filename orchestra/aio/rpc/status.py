@@ -10,7 +10,7 @@ from typing import Final, NoReturn
 
 from google.protobuf.any_pb2 import Any as AnyMessage
 from google.protobuf.duration_pb2 import Duration
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 from google.rpc import error_details_pb2 as details
 from google.rpc.status_pb2 import Status
 
@@ -39,6 +39,7 @@ from orchestra.base.errors import (
     invalid,
 )
 from orchestra.base.units import NS_PER_MS
+from orchestra.pb import PARSE_ERRORS
 
 DOMAIN: Final = "orchestra"
 DETAILS_KEY: Final = "grpc-status-details-bin"
@@ -216,7 +217,7 @@ def _details_of(error: CallError) -> Status | None:
         if key == DETAILS_KEY:
             try:
                 return Status.FromString(value if isinstance(value, bytes) else value.encode())
-            except DecodeError:
+            except PARSE_ERRORS:
                 return None
     return None
 

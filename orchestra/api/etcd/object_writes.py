@@ -4,11 +4,10 @@ A cluster-admin writes directly to the store. For any other caller, the write be
 delete of the Kubernetes API, so that it passes validation and admission.
 """
 
-from google.protobuf.message import DecodeError
-
 from orchestra.api.etcd.rules import right_to
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.kinds import BY_PLURAL
+from orchestra.pb import PARSE_ERRORS
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore, is_plaintext_object
 from orchestra.security.access.filters.gate import Gate
@@ -49,7 +48,7 @@ class ObjectWrites:
         obj = kind.new()
         try:
             obj.ParseFromString(put.value)
-        except DecodeError:
+        except PARSE_ERRORS:
             raise BadRequest(f"the value is not a {kind.kind} in protobuf: use `orchestra apply`") from None
         if not target.name or (obj.metadata.namespace, obj.metadata.name) != (target.namespace, target.name):
             raise BadRequest(f"the {kind.kind} has another namespace or name than its key")

@@ -8,7 +8,7 @@ Source: etcd's server/etcdserver/api/v3rpc/key.go.
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Code
 from orchestra.api.etcd.errors import (
@@ -24,6 +24,7 @@ from orchestra.api.etcd.errors import (
     EtcdError,
     RpcStatus,
 )
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.checks import MAX_COMMAND_BYTES, MAX_OPERATIONS
 from orchestra.store.mvcc.model import (
@@ -61,7 +62,7 @@ def decode_request(message: type[M], encoded: bytes) -> M:
         raise EtcdError(RpcStatus(Code.RESOURCE_EXHAUSTED, text))
     try:
         return message.FromString(encoded)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise EtcdError(UNMARSHAL_FAILED) from error
 
 

@@ -15,12 +15,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import Final, NoReturn, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.etcd.errors import status_of_api_error
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import BY_PLURAL, REGISTRY
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import etcd_auth_pb2 as auth_pb
 from orchestra.pb import etcd_election_pb2 as election_pb
 from orchestra.pb import etcd_lock_pb2 as lock_pb
@@ -165,7 +166,7 @@ def _decoding_rule(
     def rule(data: bytes) -> Sequence[Attributes]:
         try:
             return rights_for(message.FromString(data))
-        except DecodeError:
+        except PARSE_ERRORS:
             # Only a cluster-admin reaches the handler, which returns etcd's error for an invalid message.
             return (EVERYTHING,)
 

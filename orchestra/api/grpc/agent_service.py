@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.arrival import arrival_of
@@ -38,6 +38,7 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
@@ -333,7 +334,7 @@ class _DecodedMessages:
     async def __anext__(self) -> agent.AgentMessage:
         try:
             return agent.AgentMessage.FromString(await anext(self._requests))
-        except DecodeError:
+        except PARSE_ERRORS:
             raise BadRequest("a message of the session is not an AgentMessage") from None
 
 

@@ -9,8 +9,6 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
@@ -23,8 +21,8 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
+from orchestra.pb import PARSE_ERRORS, storage
 from orchestra.pb import backups_v1_pb2 as pb
-from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
@@ -335,7 +333,7 @@ async def _data_of(requests: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 def _decode_input(message: bytes) -> pb.VolumeInput:
     try:
         return pb.VolumeInput.FromString(message)
-    except DecodeError:
+    except PARSE_ERRORS:
         raise BadRequest("a message is not a VolumeInput") from None
 
 

@@ -7,14 +7,13 @@ the leader.
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.requests.connect_admission import review_stream
 from orchestra.api.requests.pod_streams import PodStreams, right_to_open
 from orchestra.base.errors import BadRequest
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 from orchestra.store.objects import ObjectStore
@@ -47,7 +46,7 @@ def _request_in(message: bytes) -> streams.StreamRequest:
     """Returns the request in the first message of a stream. Raises: BadRequest."""
     try:
         first = streams.StreamInput.FromString(message)
-    except DecodeError:
+    except PARSE_ERRORS:
         raise BadRequest("the first message is not a StreamInput") from None
     # The type `use` connects to no pod: a client holds such a stream open to keep Orchestra from scaling a
     # Service's idle workloads to zero.

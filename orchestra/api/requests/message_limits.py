@@ -18,6 +18,7 @@ from orchestra.aio.rpc.contract import Code, Context, Method
 from orchestra.aio.rpc.status import abort
 from orchestra.base.errors import BadRequest, too_many_values
 from orchestra.objects.codec.wire import count_values
+from orchestra.pb import PARSE_ERRORS
 
 # The default limit. After parsing, each kind of API object is checked against a lower limit of its own.
 OBJECT_VALUES_MAX: Final = 300_000
@@ -74,7 +75,7 @@ def with_value_limit(
             await abort(context, too_many_values("the request", values_max))
         try:
             request = decode(data)
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             await abort(context, BadRequest(f"the request is not valid protobuf: {error}"))
         # Parsing many values takes long, and so does the copy that most handlers make first. Yield, so that
         # the two do not add up to one pause of the event loop.

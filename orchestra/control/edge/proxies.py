@@ -8,8 +8,6 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN
@@ -20,7 +18,7 @@ from orchestra.objects.network.sites import SITE_LABEL, is_dns_name, is_public
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.validation.addresses import ip_problem
-from orchestra.pb import core
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.informer import Informer
 
@@ -268,7 +266,7 @@ class Proxies:
     def _report_received(self, node: str) -> None:
         try:
             report = routes.ProxyReport.FromString(self._feed.reports[node])
-        except DecodeError:
+        except PARSE_ERRORS:
             report = routes.ProxyReport(problem="its agent's report cannot be read")
         before = self._store_report(node, report)
         if report.problem != before.problem:

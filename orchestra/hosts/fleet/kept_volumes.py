@@ -14,8 +14,6 @@ import posixpath
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
 from orchestra.hosts.fleet.kept_projects import DataObject, data_objects_for, follow_renamed_node
@@ -33,7 +31,7 @@ from orchestra.objects.volumes.mirror_readiness import has_only_current_copy, re
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.objects.volumes.versions import VERSION
-from orchestra.pb import core, meta, storage
+from orchestra.pb import PARSE_ERRORS, core, meta, storage
 
 MANIFEST_NAME: Final = "kept-volumes.yaml"
 _MANIFEST_HEAD: Final = (
@@ -184,7 +182,7 @@ async def record_kept_volumes(remote: RemoteHost, data_objects: Sequence[DataObj
     for line in (await remote.shell.run(_READ_RECORDS, _data_dir(remote))).out.split():
         try:
             record = storage.PersistentVolume.FromString(bytes.fromhex(line))
-        except DecodeError:
+        except PARSE_ERRORS:
             remote.show_note("warning: the record of a volume is damaged, so only its folder is kept")
             continue
         # The agent also has records of volumes that have moved away, and of those that a user has deleted.

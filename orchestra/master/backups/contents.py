@@ -5,8 +5,6 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.images.registry.backups import image_records_in
 from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
 from orchestra.objects.kinds import (
@@ -21,6 +19,7 @@ from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.volumes import is_mirrored
 from orchestra.objects.volumes.backups import describe
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS, data_sources
+from orchestra.pb import PARSE_ERRORS
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, TAGS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -138,7 +137,7 @@ def _readable_objects(store: KvStateMachine, kind: Kind[ObjectT]) -> list[Object
     prefix = kind.prefix.encode()
     found = []
     for kv in store.range(Range(prefix, prefix_end(prefix))).kvs:
-        with suppress(UnreadableObject, DecodeError):
+        with suppress(UnreadableObject, *PARSE_ERRORS):
             found.append(kind.message.FromString(encode_for_client(kind, kv)))
     return found
 

@@ -10,9 +10,8 @@ import zlib
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.log import get_logger
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.mvcc.model import (
@@ -101,7 +100,7 @@ async def read_ledger(store: Store, cluster: str) -> Ledger:
             ledger = Ledger.FromString(zlib.decompress(stored.value))
             if ledger.series == progress.series:
                 return ledger
-        except (zlib.error, DecodeError) as error:
+        except (zlib.error, *PARSE_ERRORS) as error:
             log.warning("cannot read the ledger of backups: it is rebuilt from the destination", why=error)
     return Ledger(series=progress.series)
 

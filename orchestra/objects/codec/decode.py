@@ -33,8 +33,6 @@ from orchestra.objects.times import parse_duration_ns, parse_rfc3339
 
 M = TypeVar("M", bound=Message)
 
-_SURROGATE_ERROR = "expected a string of Unicode characters, got half of a surrogate pair"
-
 # After this many problems, unknown fields get no "did you mean": looking for similar names takes time.
 SUGGESTIONS_MAX = 100
 
@@ -191,8 +189,8 @@ class _Decoder:
                 setattr(holder, name, _SCALAR_READERS[field.shape](value, field))
             except _InvalidValue as problem:
                 self.add(path, str(problem))
-            except UnicodeEncodeError:
-                self.add(path, _SURROGATE_ERROR)
+            except ValueError as error:
+                self.add(path, _surrogate_problem(error))
 
     def fill_list(self, field: Field, values: Any, items: list[Any], path: _PathLink) -> None:
         if self.null_items and None in items:
@@ -207,8 +205,8 @@ class _Decoder:
                 values.append(read(item, field))
             except _InvalidValue as problem:
                 self.add((path, index), str(problem))
-            except UnicodeEncodeError:
-                self.add((path, index), _SURROGATE_ERROR)
+            except ValueError as error:
+                self.add((path, index), _surrogate_problem(error))
 
     def fill_map(self, field: Field, values: Any, items: dict[Any, Any], path: _PathLink) -> None:
         for key, item in items.items():
@@ -229,8 +227,8 @@ class _Decoder:
                     values[key] = _SCALAR_READERS[field.shape](item, field)
             except _InvalidValue as problem:
                 self.add(item_path, str(problem))
-            except UnicodeEncodeError:
-                self.add(item_path, _SURROGATE_ERROR)
+            except ValueError as error:
+                self.add(item_path, _surrogate_problem(error))
 
     def fill_message(self, field: Field, message: Any, value: Any, path: _PathLink) -> None:
         if field.schema is not None:
@@ -249,8 +247,16 @@ class _Decoder:
             _MESSAGE_FILLERS[field.shape](message, value)
         except _InvalidValue as problem:
             self.add(path, str(problem))
-        except UnicodeEncodeError:
-            self.add(path, _SURROGATE_ERROR)
+        except ValueError as error:
+            self.add(path, _surrogate_problem(error))
+
+
+def _surrogate_problem(error: ValueError) -> str:
+    """Returns the problem of a string that protobuf has refused. It raises any other error again."""
+    # protobuf's pure-Python implementation wraps the error.
+    if not isinstance(error, UnicodeEncodeError) and not isinstance(error.__context__, UnicodeEncodeError):
+        raise error
+    return "expected a string of Unicode characters, got half of a surrogate pair"
 
 
 def _full_path(path: _PathLink) -> Path:

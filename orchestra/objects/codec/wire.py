@@ -7,9 +7,10 @@ reject a message that would take too much memory when decoded.
 from typing import Any, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from orchestra.base.varint import read_varint, varint
+from orchestra.pb import PARSE_ERRORS
 
 M = TypeVar("M", bound=Message)
 
@@ -42,7 +43,7 @@ def from_wire(message_type: type[M], data: bytes) -> M:
     """
     try:
         return message_type.FromString(data)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         try:
             repaired = _StringRepairer().repair(message_type.DESCRIPTOR, data, depth=0)
         except ValueError:

@@ -64,7 +64,9 @@ def _differing_json(schema: Schema, old: Any, new: Any) -> tuple[dict[str, Any],
         new_value = after.get(descriptor)
         field = schema.direct[descriptor.number]
         name = field.name
-        if name == "managedFields" or old_value == new_value:
+        # protobuf's pure-Python implementation refuses to compare a list of messages with None.
+        is_same = old_value is not None and new_value is not None and old_value == new_value
+        if name == "managedFields" or is_same:
             continue
         # A list is atomic unless its x-kubernetes-list-type is map (`map_keys`) or set (`list_set`).
         if field.is_list and old_value and new_value and not (field.map_keys or field.list_set):

@@ -14,9 +14,8 @@ from functools import lru_cache
 from operator import attrgetter
 from typing import cast
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.varint import varint
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import store_v1_pb2 as pb
 from orchestra.store.mvcc.model import (
     AlarmMember,
@@ -158,7 +157,7 @@ def check_decodable(data: bytes) -> None:
     """Raises ValueError if this release cannot decode a command. Cheaper than calling `decode`."""
     try:
         message = pb.Command.FromString(data)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise ValueError(f"not a command of the store: {error}") from error
     which = message.WhichOneof("command")
     if which is None:
@@ -201,7 +200,7 @@ def decode(data: bytes) -> Command:
     """Decodes the data of a log entry. Raises: ValueError for invalid data and unknown commands."""
     try:
         message = pb.Command.FromString(data)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise ValueError(f"not a command of the store: {error}") from error
     which = message.WhichOneof("command")
     match which:

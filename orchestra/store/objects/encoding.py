@@ -13,8 +13,6 @@ form.
 from collections import OrderedDict
 from typing import Any, Generic, TypeVar
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import InternalError
 from orchestra.base.varint import read_varint, varint
 from orchestra.objects.kinds import (
@@ -26,6 +24,7 @@ from orchestra.objects.kinds import (
     ObjectT,
 )
 from orchestra.objects.ownership.packing import MARK, expanded, with_expanded_fields
+from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.model import KeyValue
 
 __all__ = [
@@ -184,7 +183,7 @@ class ObjectDecoder:
         size, start = read_varint(whole, 1)
         try:
             return kind.message.FromString(whole[: start + size])
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             raise _unreadable_error(kind, kv.key) from error
 
     def decode_value(self, kind: Kind[ObjectT], key: bytes, value: bytes, revision: int) -> ObjectT:
@@ -201,7 +200,7 @@ class ObjectDecoder:
             return found[0]
         try:
             obj = kind.message.FromString(with_revision(kind, key, value, revision, packed=True))
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             raise _unreadable_error(kind, key) from error
         self.decode_count += 1
         self._add_to_cache(key, revision, obj, len(value))

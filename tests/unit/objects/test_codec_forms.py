@@ -6,7 +6,6 @@ import tracemalloc
 from typing import Any
 
 import pytest
-from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import intstr
@@ -20,7 +19,7 @@ from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.times import format_duration, parse_duration_ns
 from orchestra.objects.workloads.templates import same_template
-from orchestra.pb import apps, authentication, core, meta
+from orchestra.pb import PARSE_ERRORS, apps, authentication, core, meta
 from orchestra.store.objects.verbs.patching import LAST_APPLIED
 from tests.unit.objects.test_any_object import fill
 from tests.unit.store import samples
@@ -165,7 +164,7 @@ def test_json_has_what_kube_apiserver_always_writes() -> None:
 def outcome(encode: Any, *arguments: Any) -> Any:
     try:
         return encode(*arguments)
-    except DecodeError:
+    except PARSE_ERRORS:
         return "damaged"
 
 
@@ -230,7 +229,7 @@ def test_a_text_cut_in_the_middle_of_a_character_is_accepted() -> None:
     data = event.SerializeToString().replace("é!".encode(), "xé".encode()[:2] + b"!")
     repaired = core.Event(metadata={"labels": {"a": "x\ufffd!"}}, message="x\ufffd!", count=300)
     assert from_wire(core.Event, data) == repaired
-    with pytest.raises(DecodeError):
+    with pytest.raises(PARSE_ERRORS):
         from_wire(core.Event, data + b"\x38\x00" * wire.FIELDS_MAX)
 
 

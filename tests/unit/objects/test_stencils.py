@@ -4,13 +4,12 @@ import json
 import random
 
 import pytest
-from google.protobuf.message import DecodeError
 
 from orchestra.objects.codec import schema_of, served_json, text
 from orchestra.objects.codec.encode import compact
 from orchestra.objects.codec.json_templates import make_template
 from orchestra.objects.kinds import KINDS
-from orchestra.pb import core, meta
+from orchestra.pb import PARSE_ERRORS, core, meta
 from tests.unit.objects.test_any_object import fill
 
 
@@ -112,8 +111,8 @@ def test_damaged_metadata_is_refused_however_often_it_comes():
         changed = data[:at] + bytes([rng.randrange(256)]) + data[at + 1 :]
         try:
             expected = served_json(meta.ObjectMeta.FromString(changed))
-        except DecodeError:
-            with pytest.raises(DecodeError):
+        except PARSE_ERRORS:
+            with pytest.raises(PARSE_ERRORS):
                 text.json_of(meta.ObjectMeta, changed)
         else:
             assert json.loads(text.json_of(meta.ObjectMeta, changed)) == expected

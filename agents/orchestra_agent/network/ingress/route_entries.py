@@ -9,9 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import TypeVar
 
-from google.protobuf.message import DecodeError
-
 from orchestra.objects.network.route_revisions import unguard_rules
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import (
@@ -148,7 +147,7 @@ def _key(encoded: bytes) -> _Key | None:
     """Returns the key of an encoded entry, or None if this version of the agent cannot read the entry."""
     try:
         entry = routes.Piece.FromString(encoded)
-    except DecodeError:
+    except PARSE_ERRORS:
         return None
     match entry.WhichOneof("piece"):
         case "front":

@@ -9,11 +9,10 @@ from collections.abc import Collection, Iterator, Sequence
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Address, IPv6Interface, ip_network
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.wireguard import KEY_BYTES, Endpoint
 from orchestra.objects.network.sites import MESH_PORT, is_private
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.addressing.topology import Topology
@@ -183,7 +182,7 @@ def check_invitation(encoded: bytes, name: str) -> None:
     """Raises ValueError unless `encoded` is a list of members with which the node `name` can join."""
     try:
         mesh = pb.Mesh.FromString(encoded)
-    except DecodeError:
+    except PARSE_ERRORS:
         raise ValueError("it is damaged") from None
     if not any(member.name == name for member in mesh.members):
         raise ValueError(f'it does not list the node "{name}"')

@@ -32,8 +32,7 @@ def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
     folder = settings.data_dir / MESH_FOLDER
     if not folder.exists():
         return ""
-    from google.protobuf.message import DecodeError
-
+    from orchestra.pb import PARSE_ERRORS
     from orchestra.pb import mesh_v1_pb2 as pb
 
     lists = [each.object.mesh for each in wire.Orders.FromString(saved_topology).orders if each.object.mesh]
@@ -41,7 +40,7 @@ def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
     with suppress(OSError):
         lists.insert(0, (folder / MESH_INVITATION_FILE).read_bytes())
     for encoded in lists:
-        with suppress(DecodeError):
+        with suppress(*PARSE_ERRORS):
             if address := _own_address_in(pb.Mesh.FromString(encoded), settings.name):
                 return address
     return ""
@@ -129,14 +128,13 @@ class MeshMembership:
             return
         node = await self.node.get()
         encoded = context.topology.mesh
-        from google.protobuf.message import DecodeError
 
         from orchestra.pb import mesh_v1_pb2 as pb
         from orchestra_agent.network.mesh.guard import PROBE_PORT, firewall_matches
 
         try:
             mesh = pb.Mesh.FromString(encoded)
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
         context.address.registered = _own_address_in(mesh, context.settings.name)

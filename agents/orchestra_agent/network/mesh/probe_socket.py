@@ -11,9 +11,8 @@ from collections.abc import Callable
 from ipaddress import IPv4Address
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.log import get_logger
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network.mesh.guard import PROBE_PORT
 
@@ -61,7 +60,7 @@ class ProbeSocket:
                 continue
             try:
                 probe = pb.Probe.FromString(data)
-            except DecodeError as error:
+            except PARSE_ERRORS as error:
                 log.debug("ignored a malformed probe", sender=host, why=error)
                 continue
             self._on_probe(IPv4Address(host), probe)

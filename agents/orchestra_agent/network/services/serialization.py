@@ -7,16 +7,14 @@ format lists sockets, for published ports.
 from collections.abc import Iterable
 from ipaddress import ip_address
 
-from google.protobuf.message import DecodeError
-
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network.dns_aliases import DNS_ALIASES
 from orchestra.objects.network.endpoint_weights import ENDPOINT_WEIGHT
 from orchestra.objects.network.published_ports import HOST_IP
 from orchestra.objects.workloads.scale_to_zero import WAKES
+from orchestra.pb import PARSE_ERRORS, core, discovery
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core, discovery
 from orchestra_agent.network.services.endpoints import ProxyPort
 
 
@@ -58,7 +56,7 @@ def decode_services(content: bytes) -> tuple[list[core.Service], list[discovery.
     """Returns the objects that `encode_services` has encoded. Raises: ValueError if they are corrupt."""
     try:
         updates = wire.Orders.FromString(content).orders
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise ValueError(str(error)) from None
     return (
         [update.object.service for update in updates if update.object.HasField("service")],

@@ -15,11 +15,9 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
-from google.protobuf.message import DecodeError
-
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.times import ns_of
-from orchestra.pb import core
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra_agent.pod_model.lifecycle.health import Health, HealthCheck
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import BackoffPlan, ProbeType, plan_of
@@ -144,7 +142,7 @@ def load(text: str, backoff: BackoffPlan) -> tuple[PodMachine, core.Pod, dict[st
     pod = core.Pod()
     try:
         pod.ParseFromString(base64.b64decode(data["pod"]))
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise ValueError(f"the pod in the checkpoint cannot be read: {error}") from error
     machine = PodMachine(plan_of(pod, backoff))
     _restore(machine.state, data["machine"], vars(machine.state))

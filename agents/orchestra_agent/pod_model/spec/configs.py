@@ -7,12 +7,10 @@ changes.
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.references import CONFIG_MAP, SECRET
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import core
 
 Config: TypeAlias = core.ConfigMap | core.Secret
 # (kind, namespace, name), where the kind is CONFIG_MAP or SECRET.
@@ -126,7 +124,7 @@ class ConfigCache:
         """Adds the objects that `dump` has serialized. Raises: ValueError."""
         try:
             updates = wire.Orders.FromString(dumped)
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             raise ValueError(f"the stored ConfigMaps and Secrets cannot be read: {error}") from error
         for update in updates.orders:
             self.handle(update)

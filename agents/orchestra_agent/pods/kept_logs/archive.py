@@ -13,14 +13,12 @@ from functools import cached_property
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.log import get_logger
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.workloads.deleted_pods import LISTED_MAX, has_failed, is_failure, main_run
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as logs
-from orchestra.pb import core
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pods.kept_logs.description import describe, describe_run, kept_containers
 from orchestra_agent.pods.kept_logs.retention import Entry, Limits, is_from, surplus
@@ -64,7 +62,7 @@ class LogArchive:
         try:
             record = logs.DeletedPod.FromString((self._folder / uid / _RECORD).read_bytes())
             has_logs = all(self.log_file(uid, run).is_file() for run in record.runs)
-        except (OSError, DecodeError):
+        except (OSError, *PARSE_ERRORS):
             return None
         return record if record.uid == uid and has_logs else None
 

@@ -10,9 +10,8 @@ differences, and its checksum of the files as the value of `end`. The receiver a
 import stat
 from typing import IO, Any, Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import OrchestraError
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.trees_v1_pb2 import Entry, Frame
 
 # An Entry has a hash of each block of its file, and reaches this limit for a file of 2.6 TiB.
@@ -57,7 +56,7 @@ class FrameStream:
         """Reads the next frame. Raises: OrchestraError if it is damaged or too long, or the stream ends."""
         try:
             return Frame.FromString(self.receive_bytes())
-        except DecodeError:
+        except PARSE_ERRORS:
             raise OrchestraError("the other node has sent a damaged message") from None
 
     def recording(self) -> "FrameStream":

@@ -17,12 +17,11 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import format_mebibytes
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.volumes.copies import NO_ROOM
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.trees_v1_pb2 import Attribute, Entry, KnownHashes
 
 BLOCK_BYTES: Final = 64 << 10
@@ -300,7 +299,7 @@ def load_hashes(file: Path) -> dict[str, bytes]:
         # The file begins with the SHA-256 of its remainder.
         is_whole = hashlib.sha256(data[32:]).digest() == data[:32]
         return dict(KnownHashes.FromString(data[32:]).files) if is_whole else {}
-    except (FileNotFoundError, DecodeError):
+    except (FileNotFoundError, *PARSE_ERRORS):
         return {}
 
 

@@ -23,14 +23,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
 from orchestra.objects.volumes.versions import version_of
+from orchestra.pb import PARSE_ERRORS, storage
 from orchestra.pb import agent_v1_pb2 as wire
-from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
@@ -60,7 +58,7 @@ def saved_volumes(data_dir: Path) -> Iterator[storage.PersistentVolume]:
     for path in (data_dir / FOLDER).glob(f"*{_SUFFIX}"):
         try:
             volume = storage.PersistentVolume.FromString(path.read_bytes())
-        except (OSError, DecodeError) as error:
+        except (OSError, *PARSE_ERRORS) as error:
             log.warning("cannot read what this node knew of a volume", file=path, why=error)
             continue
         # `node_of` is "" if Orchestra has not provisioned the volume.

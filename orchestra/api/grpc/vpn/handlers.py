@@ -10,8 +10,6 @@ from collections.abc import Callable
 from ipaddress import IPv4Network, ip_network
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.vpn import gateways
 from orchestra.api.requests.forwarding import Forwarding
@@ -22,7 +20,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.network.wireguard import vpn
-from orchestra.pb import core
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra.security.access.authn.vpn_records import Owner, VpnRecords
 from orchestra.security.access.calls import CALLER, MasterCaller
@@ -163,7 +161,7 @@ class VpnHandlers:
             return pb.GatewayState(problem=_NO_ANSWER)
         try:
             return pb.GatewayState.FromString(report.vpn)
-        except DecodeError:
+        except PARSE_ERRORS:
             return pb.GatewayState(problem="its agent's answer cannot be decoded")
 
     async def _owner(self, wanted: pb.Ownership) -> Owner:

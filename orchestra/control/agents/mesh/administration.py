@@ -4,8 +4,6 @@ import asyncio
 from ipaddress import IPv4Network
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, BadRequest, DeadlineExceeded, NotFound, PreconditionFailed
@@ -19,6 +17,7 @@ from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.names import dns_subdomain, label_value
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
 from orchestra.store.objects.authors import EXEMPT, writing_as
@@ -48,7 +47,7 @@ def _checked_state(encoded: bytes) -> mesh.NodeState | None:
 
     try:
         state = mesh.NodeState.FromString(encoded)
-    except DecodeError:
+    except PARSE_ERRORS:
         return None
     del state.paths[sites.MESH_MEMBERS_MAX :]
     state.error = checked(state.error)

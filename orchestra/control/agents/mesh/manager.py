@@ -12,8 +12,6 @@ from collections.abc import Awaitable, Callable
 from ipaddress import IPv4Network
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import ApiError, PreconditionFailed, Unavailable
 from orchestra.base.log import get_logger
@@ -25,6 +23,7 @@ from orchestra.control.agents.mesh.topology import Topology
 from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network import ranges, sites
 from orchestra.objects.network.sites import MESH_KEY
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
@@ -109,7 +108,7 @@ class MeshManager:
         self._revision = 0 if found is None else found.mod_revision
         try:
             self.stored = pb.StoredMesh.FromString(b"" if found is None else found.value)
-        except DecodeError:
+        except PARSE_ERRORS:
             log.warning("the stored mesh cannot be read: it is rebuilt from the connected agents")
             self.stored = pb.StoredMesh()
 
@@ -164,7 +163,7 @@ class MeshManager:
         try:
             # The value of a deletion is empty, and so has no type.
             credential = Credential.FromString(kv.value)
-        except DecodeError:
+        except PARSE_ERRORS:
             log.warning("ignored a credential that no master has written", key=kv.key)
             return
         if credential.type == Credential.NODE:

@@ -10,12 +10,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from ipaddress import IPv4Network
 from typing import Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.addresses import host_port
 from orchestra.control.agents.mesh.placement import Location, is_same_lan, valid_endpoint
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.network import sites
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import mesh_v1_pb2 as mesh
 from orchestra.pb import sites_v1_pb2 as pb
 
@@ -55,7 +54,7 @@ def parse_keys(encoded: bytes) -> mesh.Keys | None:
     """Returns the keys in an `Uplink.mesh_keys`, or None if they are missing or invalid."""
     try:
         keys = mesh.Keys.FromString(encoded)
-    except DecodeError:
+    except PARSE_ERRORS:
         return None
     both = {keys.current, keys.next}
     if len(both) != 2 or any(len(key) != _KEY_BYTES or not any(key) for key in both):

@@ -11,11 +11,10 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.pb import PARSE_ERRORS
 
 if TYPE_CHECKING:
     from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
@@ -69,7 +68,7 @@ def _decode_mirror_reports(encoded: bytes) -> "MirrorReports":
 
     try:
         return MirrorReports.FromString(encoded)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         _log.warning("a node's report about its mirrored volumes is damaged", why=error)
         return MirrorReports()
 

@@ -19,11 +19,10 @@ from pathlib import Path
 from struct import Struct
 from typing import BinaryIO, Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from orchestra.base.steps import batches
 from orchestra.control.insight.history.series import KEPT_SECONDS
 from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import insight_v1_pb2 as pb
 
 # The number changes with any incompatible change of the format.
@@ -113,7 +112,7 @@ def read_history(path: Path, store: StorePosition, now: float) -> ClusterHistory
             history.saved_at = header.saved
             for payload in payloads:
                 _restore_part(history, pb.HistoryPart.FromString(payload), now)
-    except DecodeError:
+    except PARSE_ERRORS:
         raise UnusableHistoryFile("it is damaged") from None
     return history
 

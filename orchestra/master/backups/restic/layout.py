@@ -20,6 +20,7 @@ from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes.backups import VOLUMES_PREFIX, SavedVolume, parse_volume_item
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 from orchestra.store.persistence.backup_archive import DataArchive
 
@@ -156,7 +157,7 @@ def volumes_in(archive: DataArchive) -> dict[SavedVolume, VolumeInBackup]:
 def _read_result(archive: DataArchive, saved: SavedVolume) -> CopyResult:
     try:
         return CopyResult.FromString(next(archive.chunks(saved.result_item), b""))
-    except DecodeError:
+    except PARSE_ERRORS:
         raise OrchestraError(f"the backup's item {saved.result_item} is damaged") from None
 
 

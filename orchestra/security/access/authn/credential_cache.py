@@ -12,14 +12,13 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.backoff import Backoff
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, BadRequest, Conflict, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.access.keyring import store_layout
 from orchestra.security.access.keyring import trust as trust_record
@@ -140,7 +139,7 @@ class CredentialCache:
                     self.keys.adopt(pb.Trust.FromString(kv.value))
                 elif kv.key.startswith(store_layout.CREDENTIALS):
                     self._apply_credential(kv)
-            except (DecodeError, BadRequest) as error:
+            except (*PARSE_ERRORS, BadRequest) as error:
                 log.warning("ignored a key that no master has written", key=kv.key, why=error)
         self._revision = revision
         self._advanced.set()

@@ -11,13 +11,12 @@ from functools import cached_property
 from itertools import compress
 from typing import Any, Final, Generic, cast
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.varint import varint
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT_co
 from orchestra.objects.selectors import FieldSelector, Selector
+from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue
 from orchestra.store.objects.encoding import ObjectDecoder
@@ -152,7 +151,7 @@ class BulkFilter:
                 results.clear()
             for excerpt in set(excerpts).difference(results):
                 results[excerpt] = object_filter.matches(object_filter.kind.message.FromString(excerpt))
-        except DecodeError:
+        except PARSE_ERRORS:
             # Decode the whole objects instead, which raises an error that names the damaged one.
             return [kv for kv in kvs if object_filter.selects(kv, self._decoder)]
         return list(compress(kvs, map(results.__getitem__, excerpts)))

@@ -9,14 +9,12 @@ import contextvars
 from functools import lru_cache
 from typing import Final
 
-from google.protobuf.message import DecodeError
-
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.objects.codec.excerpts import excerpter
 from orchestra.objects.kinds import POD
-from orchestra.pb import core
+from orchestra.pb import PARSE_ERRORS, core
 from orchestra.store.kv.contract import Compacted
 from orchestra.store.mvcc.model import EventType, KeyValue, Range
 from orchestra.store.objects.guarded_store import TIMEOUT_SECONDS, GuardedStore, as_api_errors
@@ -145,7 +143,7 @@ class NodeIndex:
     def _put(self, kv: KeyValue) -> None:
         try:
             node = _node_in(self._make_excerpt(kv.value))
-        except DecodeError:
+        except PARSE_ERRORS:
             node = _DAMAGED
         self._remove(kv.key)
         self._nodes[kv.key] = node

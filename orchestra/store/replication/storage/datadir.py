@@ -20,6 +20,7 @@ from typing import Self
 
 from google.protobuf.message import DecodeError
 
+from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue
@@ -296,7 +297,7 @@ def _restore_machine(
     try:
         # `identity.beginning` is the metadata with which this directory was created.
         initial_metadata = decode_snapshot_metadata(identity.beginning)
-    except DecodeError as error:
+    except PARSE_ERRORS as error:
         raise Damaged(
             path / IDENTITY_FILE,
             offset=0,

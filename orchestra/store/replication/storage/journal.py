@@ -22,6 +22,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from orchestra.base.log import get_logger
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.persistence.disk import Disk
 from orchestra.store.persistence.errors import Damaged, StorageError, WrongIdentity
@@ -178,7 +179,7 @@ class Journal:
         try:
             first_records = self._wal.open()
             return [decode_segment_head(record) for record in first_records]
-        except DecodeError as error:
+        except PARSE_ERRORS as error:
             raise self._damaged(f"the first record of a file cannot be read ({error})") from error
 
     def _check_no_gap(self, snapshot: SnapshotMetadata, first: int) -> None:
