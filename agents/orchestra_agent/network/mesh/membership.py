@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
+from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import DeviceRange
@@ -32,7 +33,6 @@ def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
     folder = settings.data_dir / MESH_FOLDER
     if not folder.exists():
         return ""
-    from orchestra.pb import PARSE_ERRORS
     from orchestra.pb import mesh_v1_pb2 as pb
 
     lists = [each.object.mesh for each in wire.Orders.FromString(saved_topology).orders if each.object.mesh]
