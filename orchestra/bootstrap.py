@@ -12,7 +12,6 @@ import os
 import platform
 import shutil
 import signal
-import ssl
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,7 @@ import zipfile
 from pathlib import Path
 
 from orchestra.locked import (
+    AUTHORITY_FILES,
     EXPRESSION_LIBRARIES,
     LIBRARIES_FILE,
     PYTHON_FILE,
@@ -110,8 +110,7 @@ def _download_python(source: Path, folder: str) -> str:
     _run(["tar", "-xzf", archive, "-C", prefix])
     os.unlink(archive)
     # pip has to trust the machine's certificate authorities, which may include a company's own.
-    authorities = ssl.get_default_verify_paths().cafile
-    if authorities:
+    for authorities in filter(os.path.isfile, AUTHORITY_FILES):
         shutil.copyfile(authorities, f"{prefix}/ssl/cacert.pem")
     return f"{prefix}/bin/python3"
 

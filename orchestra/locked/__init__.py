@@ -16,6 +16,14 @@ PYTHON_FILE: Final = "orchestra/locked/python.txt"
 LIBRARIES_FILE: Final = "orchestra/locked/libraries.txt"
 # Only masters need these libraries, to evaluate CEL expressions and regular expressions.
 EXPRESSION_LIBRARIES: Final = ("cel-expr-python", "google-re2")
+NEWEST_PYTHON_WITH_CEL: Final = (3, 14)
+# Where distributions keep their CA certificates. The locked Python uses the last of these that exists.
+AUTHORITY_FILES: Final = (
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+)
 
 
 def has_binary_builds(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:

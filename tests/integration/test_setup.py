@@ -35,10 +35,10 @@ folder.mkdir(parents=True, exist_ok=True)
 """
 
 
-def write_wheel(folder: Path, name: str, files: dict[str, str], *metadata: str) -> None:
-    info = f"{name}-1.dist-info"
-    with zipfile.ZipFile(folder / f"{name}-1-py3-none-any.whl", "w") as wheel:
-        headers = ["Metadata-Version: 2.1", f"Name: {name}", "Version: 1", *metadata]
+def write_wheel(folder: Path, name: str, files: dict[str, str], *metadata: str, version: int = 1) -> None:
+    info = f"{name}-{version}.dist-info"
+    with zipfile.ZipFile(folder / f"{name}-{version}-py3-none-any.whl", "w") as wheel:
+        headers = ["Metadata-Version: 2.1", f"Name: {name}", f"Version: {version}", *metadata]
         wheel.writestr(f"{info}/METADATA", "\n".join(headers))
         wheel.writestr(f"{info}/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
         wheel.writestr(f"{info}/RECORD", "")
@@ -97,6 +97,7 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
     assert "No matching distribution found for library" in failed.stderr
 
     write_wheel(index, "library", {"library.py": ""})
+    write_wheel(index, "library", {"library.py": ""}, version=2)
     write_wheel(index, "tool", {"tool.py": ""})
     write_wheel(index, "urllib3", {"urllib3.py": ""})
     first = run("up", "-v")
@@ -119,6 +120,7 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
     assert extended.returncode == 0, extended.stderr
     assert has_tool()
     assert command.stat().st_mtime_ns == installed_at
+    assert [each.name for each in checkout.glob(".venv/lib/*/*/library-*")] == ["library-1.dist-info"]
     assert (run("setup").stderr, run("up").stderr) == ("", "")
 
     # After a change the product is installed again. The tools stay, and their own update is still due.

@@ -247,6 +247,8 @@ async def upgrade(session: Session) -> int:
         copied = "" if options.dry_run else await copy_upgrade(bundles, remote)
         if options.dry_run and not is_current:
             remote.show_step(f"would go from {remote.installed.release} to {release}")
+        elif options.dry_run:
+            remote.show_step(f"runs {remote.installed.release} already; would look for a newer Python")
         elif copied:
             release_by_host[remote] = copied
             remote.show_step("waits for its turn")

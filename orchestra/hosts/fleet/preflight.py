@@ -41,7 +41,7 @@ from orchestra.objects.findings.finding import Finding, worst_first
 from orchestra.objects.names import dns_subdomain
 
 # The free disk space that installing Orchestra needs.
-_INSTALL_BYTES: Final = 200 * MIB
+_INSTALL_BYTES: Final = 350 * MIB
 # The oldest Python that runs the program `probe.py`.
 _PROBE_PYTHON_MIN: Final = (3, 6)
 

@@ -29,20 +29,21 @@ async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
 async def copy_upgrade(bundles: BundleBuilder, remote: RemoteHost) -> str:
     """Like `copy_release`, but returns "" if the host need not switch or restart.
 
-    A host that has this build already switches if it can get a newer Python than the copy that it has.
+    A host that has this build already switches only to the locked versions, or to a newer copy of Python.
     """
     installed = remote.installed
     # `fallback` is set if an earlier upgrade was interrupted.
     if installed.fallback or releases.build_of(installed.release) != await bundles.release():
         return await copy_release(bundles, remote)
-    if remote.facts.release_python.startswith(f"{releases.PARTS}/{releases.LOCKED_PYTHON_PREFIX}"):
-        return ""
     try:
-        release = await copy_release(bundles, remote)
+        bundle = await bundles.for_host(remote.facts, is_local=remote.host.is_local)
+        if releases.is_downloaded(remote.facts.release_python) and not bundle.is_locked:
+            return ""
+        release = await releases.unpack(remote.shell, bundle)
     except Unreachable:
         raise
     except OrchestraError as error:
-        remote.show_note(f"warning: its Python is not updated: {error}")
+        remote.show_note(f"warning: its Python and libraries are not updated: {error}")
         return ""
     return "" if release == installed.release else release
 

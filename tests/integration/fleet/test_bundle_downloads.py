@@ -177,3 +177,23 @@ async def test_libraries_have_the_locked_versions_or_a_note_says_so(
     with tarfile.open(bundle.libraries.archive) as tar:
         assert f"{library}-{expected}.dist-info/METADATA" in tar.getnames()
     assert any(f"untested versions of {library}" in each for each in said) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("system_version", "release_python"),
+    [((3, 15, 0), f"{PARTS}/copied-python-1/bin/python3"), ((3, 12, 0), f"{PARTS}/python-1/bin/python3.13")],
+)
+async def test_a_failed_download_costs_a_host_neither_cel_nor_its_downloaded_python(
+    needing, system_version, release_python
+):
+    facts = replace(
+        PI, python_version=system_version, release_python=release_python, release_python_version=(3, 13, 1)
+    )
+    assert (await needing().for_host(facts)).python == release_python
+
+
+async def test_a_release_that_was_built_without_cel_has_it_on_other_hosts(needing, index, tmp_path):
+    index("cel-expr-python")
+    locks = {LIBRARIES_FILE: "cel-expr-python==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
+    bundle = await needing(locks=locks).for_host(PI)
+    assert (list(content(bundle.libraries)), bundle.is_locked) == (["cel-expr-python.txt"], True)

@@ -69,6 +69,7 @@ async def test_a_node_gets_haproxy_of_its_own_and_gets_its_fixes(mirror, tmp_pat
                 return out.getvalue()[before:]
 
             away = DebianArchive((tmp_path / "away").as_uri())
+            run(REPLACE_SYSTEMS.format("3.0"))
             assert "uses its system's HAProxy" in await bring(away)
             assert "warning" not in out.getvalue()
             run(REPLACE_SYSTEMS.format("9.0"))

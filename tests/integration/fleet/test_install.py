@@ -91,7 +91,8 @@ def assert_ready(said):
 
 
 @pytest.fixture(autouse=True)
-async def _cached_bundle():
+async def _cached_bundle(monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
     await BundleBuilder(cache=CACHE / "orchestra").for_host(local_facts(MachinePurpose()))
 
 

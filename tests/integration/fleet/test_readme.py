@@ -24,7 +24,8 @@ pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.timeout(1
 CACHE = TOOLS / "laptops"
 
 
-async def test_an_ordinary_user_tries_and_installs_orchestra(tmp_path):
+async def test_an_ordinary_user_tries_and_installs_orchestra(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
     await BundleBuilder(cache=CACHE / "orchestra").for_host(local_facts(MachinePurpose()))
     with Machines(tmp_path, 1) as machines:
         reader = Reader(machines, "pi")

@@ -20,10 +20,10 @@ from orchestra.hosts.fleet.bundles import wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, locked_python
-from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle
+from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.images.workspace import BuildWorkspace, open_workspace
-from orchestra.locked import PYTHON_FILE, has_binary_builds, read_own
+from orchestra.locked import NEWEST_PYTHON_WITH_CEL, PYTHON_FILE, has_binary_builds, read_own
 from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, python_packages, python_version
 
 
@@ -92,7 +92,7 @@ class BundleBuilder:
                 continue
             if locked_failure:
                 self._say_once(
-                    f"note: using a copy of the installed Python instead of Orchestra's own: {locked_failure}"
+                    f"note: using an installed Python instead of Orchestra's own: {locked_failure}"
                 )
             return replace(bundle, python=path)
         mirror = f", or name a mirror of conda-forge in {CHANNEL_VARIABLE}" if locked_failure else ""
@@ -155,7 +155,7 @@ class BundleBuilder:
         with self._workspace() as workspace:
             # `for_host` replaces the "" with the path of the Python to copy.
             python = await locked_python(packages, platform.arch, workspace) if packages else ""
-            libraries = await wheels.pack_libraries(source, platform, workspace)
+            libraries, has_locked_libraries = await wheels.pack_libraries(source, platform, workspace)
             # Without .pyc files, one archive serves all versions of Python.
             with_bytecode = platform.runs_local_bytecode
             cache_key = (source.release, platform.python if with_bytecode else False)
@@ -164,7 +164,8 @@ class BundleBuilder:
                 scratch_file = workspace.new_path()
                 await asyncio.to_thread(pack, scratch_file, source.files, with_bytecode)
                 workspace.add_to_cache(scratch_file, code, CACHED_ARCHIVES_MAX)
-        return Bundle(platform, BundlePart(source.release, code), libraries, python)
+        is_locked = bool(packages) and has_locked_libraries
+        return Bundle(platform, BundlePart(source.release, code), libraries, python, is_locked)
 
     @contextlib.contextmanager
     def _workspace(self) -> Iterator[BuildWorkspace]:
@@ -179,9 +180,11 @@ class BundleBuilder:
 
 def _pythons_to_copy(facts: MachineFacts, *, is_local: bool) -> list[tuple[str, tuple[int, ...]]]:
     """Returns the path and the (major, minor) version of each suitable Python on a host, the best first."""
-    # The libraries of the running Python need no download. The copy that a release has already comes last,
+    # The libraries of the running Python need no download. A copy that the host has already comes last,
     # because the distribution's Python may have got security updates since.
-    is_running_a_copy = sys.base_prefix.startswith(f"{PARTS}/")
-    found = [(sys.executable, tuple(sys.version_info[:2]))] if is_local and not is_running_a_copy else []
-    found += [(facts.python, facts.python_version), (facts.release_python, facts.release_python_version)]
-    return [(path, version[:2]) for path, version in found if path and version >= OLDEST_PYTHON]
+    found = [(facts.python, facts.python_version), (facts.release_python, facts.release_python_version)]
+    if is_local and not sys.base_prefix.startswith(f"{PARTS}/"):
+        found.insert(0, (sys.executable, tuple(sys.version_info[:2])))
+    suitable = [(path, version[:2]) for path, version in found if path and version >= OLDEST_PYTHON]
+    # But a host does not give up a downloaded Python, or CEL, unless it has to.
+    return sorted(suitable, key=lambda each: (not is_downloaded(each[0]), each[1] > NEWEST_PYTHON_WITH_CEL))

@@ -32,6 +32,7 @@ from orchestra.hosts.fleet.bundles.archives import BundlePart, short_hash
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.ssh.shell import RemoteShell
 from orchestra.hosts.services.layout import INSTALL_DIR
+from orchestra.locked import AUTHORITY_FILES
 
 ROOT: Final = INSTALL_DIR
 PARTS: Final = f"{ROOT}/parts"
@@ -49,6 +50,7 @@ _PRELUDE: Final = (
     f"""set -eu
 root={ROOT} program={PROGRAM} command=/usr/local/bin/orchestra haproxy={BUNDLE_LINK} haproxy_program={HAPROXY}
 wireguard={WIREGUARD_LINK} restic={RESTIC_LINK} command_for_sudo=/usr/bin/orchestra
+authority_files='{" ".join(AUTHORITY_FILES)}'
 """
     + r"""
 umask 022
@@ -116,8 +118,7 @@ enter
 mkdir .new
 tar -xzf - -C .new
 # If the part is a Python, make it trust the host's certificate authorities instead of its own.
-for file in /etc/ssl/ca-bundle.pem /etc/pki/tls/certs/ca-bundle.crt /etc/ssl/certs/ca-certificates.crt \
-    /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem; do
+for file in $authority_files; do
     if [ -e .new/ssl/cacert.pem ] && [ -s "$file" ]; then ln -sf "$file" .new/ssl/cert.pem; fi
 done
 publish .new "parts/$1"
@@ -243,6 +244,8 @@ class Bundle:
     libraries: BundlePart
     # The part with the locked Python, or the path of the host's Python that is to be copied.
     python: str | BundlePart
+    # Whether the Python and all libraries have the locked versions.
+    is_locked: bool = False
 
     @property
     def release(self) -> str:
@@ -274,6 +277,11 @@ async def unpack(shell: RemoteShell, bundle: Bundle) -> str:
         python_version = format_version(bundle.platform.python)
         await _run(shell, what, _ADD_RELEASE, release, python_version, *parts, stdin=bundle.code.archive)
     return release
+
+
+def is_downloaded(python: str) -> bool:
+    """Whether a host's Python with this path has come from conda-forge."""
+    return python.startswith(f"{PARTS}/{LOCKED_PYTHON_PREFIX}")
 
 
 def build_of(release: str) -> str:

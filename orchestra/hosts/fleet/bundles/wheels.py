@@ -10,6 +10,7 @@ import re
 import sys
 import zipfile
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from importlib.metadata import Distribution, distributions
 from pathlib import Path
 from platform import libc_ver
@@ -32,7 +33,13 @@ from orchestra.hosts.fleet.bundles.archives import (
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workspace import BuildWorkspace
-from orchestra.locked import EXPRESSION_LIBRARIES, LIBRARIES_FILE, has_binary_builds, rows
+from orchestra.locked import (
+    EXPRESSION_LIBRARIES,
+    LIBRARIES_FILE,
+    NEWEST_PYTHON_WITH_CEL,
+    has_binary_builds,
+    rows,
+)
 from orchestra.objects.findings.finding import abbreviate_names
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
@@ -51,12 +58,13 @@ class _UnreachableIndex(OrchestraError):
 
 async def pack_libraries(
     source: ReleaseSource, platform: HostPlatform, workspace: BuildWorkspace
-) -> BundlePart:
-    """Returns an archive of the libraries that a release of Orchestra needs on a platform.
+) -> tuple[BundlePart, bool]:
+    """Returns an archive of the libraries that a release needs on a platform, and whether all are locked.
 
     Raises: OrchestraError, OSError.
     """
-    found = await _find_libraries(source, platform, workspace)
+    pins = {row[0] for row in rows(source.text_of(LIBRARIES_FILE))}
+    found = await _find_libraries(_with_expression_libraries(source, pins), pins, platform, workspace)
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
@@ -64,14 +72,22 @@ async def pack_libraries(
         scratch_file = workspace.new_path()
         await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
         workspace.add_to_cache(scratch_file, archive, CACHED_ARCHIVES_MAX)
-    return BundlePart(name, archive)
+    return BundlePart(name, archive), not _unlocked(found, pins)
+
+
+def _with_expression_libraries(source: ReleaseSource, pins: Collection[str]) -> ReleaseSource:
+    """Adds the requirements that a release lacks if it was built on a 32-bit or musl system."""
+    locked = {pin.partition("==")[0] for pin in pins}
+    required = {Requirement(each).name for each in source.requirements}
+    marker = f"python_version <= '{format_version(NEWEST_PYTHON_WITH_CEL)}'"
+    added = [f"{name}; {marker}" for name in EXPRESSION_LIBRARIES if name in locked - required]
+    return replace(source, requirements=(*source.requirements, *added))
 
 
 async def _find_libraries(
-    source: ReleaseSource, platform: HostPlatform, workspace: BuildWorkspace
+    source: ReleaseSource, pins: Collection[str], platform: HostPlatform, workspace: BuildWorkspace
 ) -> list[Distribution]:
     """Returns the locked versions if they can be had, and otherwise any that the release allows."""
-    pins = {row[0] for row in rows(source.text_of(LIBRARIES_FILE))}
     installed, missing = await asyncio.to_thread(_resolve_installed, source.requirements, platform)
     if not missing and not (pins and _unlocked(installed, pins)):
         return installed
