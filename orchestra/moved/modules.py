@@ -588,6 +588,7 @@ MOVED = {
     "orchestra.etcdapi": "orchestra.api.etcd",
     "orchestra.etcdapi.registry": "orchestra.api.etcd.object_writes",
     "orchestra.fleet": "orchestra.hosts.fleet",
+    "orchestra.fleet.bundles.conda": "orchestra.locked.conda",
     "orchestra.fleet.bundles.maker": "orchestra.hosts.fleet.bundles.builder",
     "orchestra.fleet.changes": "orchestra.hosts.fleet.rolling_changes",
     "orchestra.fleet.checks": "orchestra.hosts.fleet.preflight",
