@@ -130,7 +130,7 @@ def _install(python: str, source: Path, options: list[str]) -> None:
     _run([*pip, "--no-deps", str(source)])
 
 
-def _prepare(source: Path, folder: str, command: str) -> str:
+def prepare(source: Path, folder: str, command: str) -> str:
     """Installs Orchestra in the temporary folder, with the locked versions if it can. Returns its Python."""
     is_new_enough = sys.version_info >= _OLDEST_PYTHON
     # The Pythons to try, by the folder of their virtual environment.
@@ -188,7 +188,7 @@ def _run_from(source: Path, arguments: list[str]) -> int:
             copy = shutil.copytree(source, f"{folder}/private/source", symlinks=True, ignore=unneeded)
             shutil.rmtree(f"{copy}/build", ignore_errors=True)
             source = Path(copy)
-        python = _prepare(source, folder, arguments[0])
+        python = prepare(source, folder, arguments[0])
         return subprocess.call([python, "-I", "-m", "orchestra", *arguments])
 
 

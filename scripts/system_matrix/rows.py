@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from scripts.harness.tour import expect
-from scripts.system_matrix import downloads, lan
+from scripts.system_matrix import downloads, lan, selinux
 from scripts.system_matrix.machine import Machine, in_namespaces
 from scripts.system_matrix.roots import System
 from scripts.system_matrix.story import (
@@ -270,5 +270,10 @@ ROWS = {
         "Debian 11 with Python 3.9, and the sudo of Rocky Linux",
         story(before=[has_short_sudo_path]),
         partial(in_namespaces, System("bullseye")),
+    ),
+    "selinux": Row(
+        "SELinux enforcing, in qemu",
+        story(installation=selinux.installs_prepared, throughout=[selinux.enforces]),
+        selinux.in_qemu,
     ),
 }

@@ -139,7 +139,11 @@ def install(site: Site, wheel: Path, options: str = "") -> str:
 
 def installs(site: Site, options: str = "") -> str:
     """orchestra install"""
-    said = install(site, site.wheel, options)
+    return expect_ready(site, install(site, site.wheel, options))
+
+
+def expect_ready(site: Site, said: str) -> str:
+    """Checks an installation, given what it has printed. Returns a summary. Raises: Failed."""
     expect(not re.search("limited|limitation", said), f"the installation is limited:\n{said}")
     expect(re.search(r"^\S+ +ready: ", said, re.MULTILINE), f"the installation is not ready:\n{said}")
     # After a failed download, the installation would succeed with a copy of the system's Python.

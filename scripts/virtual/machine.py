@@ -28,6 +28,9 @@ class Machine:
     `devices` are further arguments for qemu.
     """
 
+    # Further words for the kernel's command line.
+    kernel_options = ""
+
     def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
         self._memory = memory
         self._devices = devices
@@ -68,7 +71,7 @@ class Machine:
         # Source: systemd.system-credentials(7).
         key = base64.b64encode((self.folder / "key.pub").read_bytes()).decode()
         # With the same addresses in each process, qemu translates a library only once.
-        kernel = "root=/dev/vda rw console=ttyS0 quiet mitigations=off norandmaps"
+        kernel = f"root=/dev/vda rw console=ttyS0 quiet mitigations=off norandmaps {self.kernel_options}"
         kernel += f" systemd.set_credential_binary=ssh.authorized_keys.root:{key}"
         forwards = (
             f"hostfwd=tcp:127.0.0.1:{self._ssh_port}-:22,hostfwd=tcp:127.0.0.1:{self.web_port}-:{NODE_PORT}"
