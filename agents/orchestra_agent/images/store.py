@@ -17,7 +17,7 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.oci.errors import FormatError
+from orchestra.images.oci.errors import STORAGE_FAILURE, FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra_agent.images.contract import (
     INVALID_NAME,
@@ -86,6 +86,8 @@ class NodeImages:
         self.eviction: Mapping[EvictionSignal, str] = {}
         # Set on a node that cannot create Linux namespaces, and so can run no images but pushed folders.
         self.only_pushed_folders = False
+        # Why the machine denies them, with the remedy; "" if the node has chosen to do without them.
+        self.namespace_denial = ""
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
         # The records by image id, by name, and by holder.
         self._records: dict[str, LocalImageRecord] = {}
@@ -347,7 +349,7 @@ class NodeImages:
             await self._collect_garbage()
             raise
         except (OSError, ValueError) as error:
-            raise ImageFailure(f"cannot store images in {self._layout.root}: {error}") from error
+            raise ImageFailure(f"{STORAGE_FAILURE} {self._layout.root}: {error}") from error
         finally:
             self._needs_flush.set()
 
@@ -379,7 +381,7 @@ class NodeImages:
             self._set_name(present, str(pull.reference), pull.number)
             return present
         if "id" not in found:
-            raise NotAPushedFolder(found.get("unanswered", ""))
+            raise NotAPushedFolder(found.get("unanswered", ""), self.namespace_denial)
         pull.parts += found["parts"]
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)

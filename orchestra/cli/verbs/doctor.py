@@ -28,6 +28,7 @@ from orchestra.hosts.doctor.local_machine import (
     apply_fix,
     local_facts,
     local_purpose,
+    namespace_findings,
     rootless_findings,
     route_findings,
 )
@@ -36,8 +37,10 @@ from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.versions import release_python_findings
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
+from orchestra.objects.cel_packages import missing_cel_packages
 from orchestra.objects.findings.failed_checks import FAILED_CHECK, failed_check_findings
 from orchestra.objects.findings.finding import Finding, worst_first
+from orchestra.objects.findings.masters import cel_findings
 from orchestra.objects.findings.mesh_status import PathData
 
 # The most paths of the mesh in the text output.
@@ -79,7 +82,10 @@ def _machine_findings(
 def _machine_checks(
     facts: MachineFacts, purpose: MachinePurpose, cluster: ClusterChecks, *, wants_mirrors: bool
 ) -> dict[str, Callable[[], Iterable[Finding]]]:
+    from orchestra_agent.node.namespace_denial import try_namespaces
+
     checks = host_checks(facts, purpose)
+    checks["namespaces"] = lambda: namespace_findings(purpose, try_namespaces)
     checks["rootless agents"] = lambda: rootless_findings(purpose)
     checks["the installed Python"] = lambda: release_python_findings(facts)
     checks["the ingress proxy"] = lambda: route_findings(facts, purpose, has_routes=cluster.has_routes)
@@ -93,6 +99,9 @@ def _machine_checks(
     checks["restic"] = lambda: restic_findings(
         facts, purpose, has_restic=bool(find_restic()), is_used_on_nodes=cluster.lacks_restic
     )
+    # The masters of a cluster report this themselves, and may run with another Python than this command.
+    if MASTER in purpose.roles and not cluster.exists:
+        checks["CEL"] = lambda: cel_findings("", missing_cel_packages())
     if wants_mirrors or cluster.uses_mirrors or facts.has_mirrored_volumes:
         checks["DRBD"] = lambda: mirror_findings(facts, purpose)
     if (clock := cluster.clock) is not None:
@@ -147,9 +156,8 @@ def _section_lines(title: str, findings: list[Finding], offers_fix: bool) -> lis
     for each in findings:
         lines.append(f"  {'FATAL  ' if each.is_fatal else 'warning'}  {each.problem}")
         lines += (f"             {line}" for line in each.details)
-        lines.append(
-            f"           Remedy: {each.remedy}{' (or use --fix)' if each.fix and offers_fix else ''}"
-        )
+        offer = " (or use --fix)" if each.fix and offers_fix and "--fix" not in each.remedy else ""
+        lines.append(f"           Remedy: {each.remedy}{offer}")
     return lines
 
 
