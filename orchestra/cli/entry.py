@@ -20,6 +20,10 @@ def main() -> int:
     """
     if sys.getfilesystemencoding() != "utf-8" and not sys.flags.utf8_mode:
         os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
+    if sys.argv[1:2] in (["master"], ["agent"]) and os.path.exists("/sys/fs/selinux/enforce"):
+        from orchestra.base.system.selinux import leave_init_domain
+
+        leave_init_domain()
     from orchestra.cli.main import main as run
 
     # The search for cyclic garbage at exit takes up to a fifth of a short command's processor time.

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from scripts.harness.own_network import machine_network
 from scripts.harness.tour import expect
+from scripts.installer.programs import ROOT
 from scripts.system_matrix import lan
 from scripts.system_matrix.selinux_image import selinux_image
 from scripts.system_matrix.story import Site, expect_ready
@@ -76,6 +77,8 @@ class VirtualMachine(machine.Machine):
 @contextmanager
 def in_qemu(folder: Path) -> Iterator[VirtualMachine]:
     """Boots the machine on the LAN, in whose network namespace this thread must be."""
+    with machine_network():
+        subprocess.run([ROOT / "scripts/install", "vm"], check=True)
     add_tap(_TAP)
     guest = VirtualMachine(folder)
     try:

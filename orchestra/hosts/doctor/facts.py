@@ -94,6 +94,8 @@ class MachineFacts:
     kernel_packages: Mapping[str, str] = field(default_factory=dict)
     # Whether the machine has systemd, OpenRC or a cron that can start a service at boot.
     starts_services: bool = False
+    # Some booleans of SELinux, such as "allow_execmem=0". It is empty unless the policy is enforced.
+    selinux_booleans: frozenset[str] = frozenset()
     has_kernel_wireguard: bool = False
     # Whether /dev/net/tun exists, which wireguard-go needs.
     has_tun: bool = False
@@ -212,6 +214,7 @@ def _build_facts(lines: Mapping[str, list[str]], started_at: float, finished_at:
         kernel_modules={name: frozenset(rest) for name, *rest in map(str.split, lines["kernel_modules"])},
         kernel_packages=dict(line.partition(" ")[::2] for line in lines["kernel_package"]),
         starts_services=bool(lines["starts_services"]),
+        selinux_booleans=frozenset(lines["selinux"]),
         has_kernel_wireguard="kernel" in lines["wireguard"],
         has_tun="tun" in lines["wireguard"],
         is_in_mesh=bool(lines["mesh"]),

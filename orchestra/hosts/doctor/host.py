@@ -40,6 +40,8 @@ _INSTALL_NFT: Final = {
     "dnf": "dnf install -y nftables",
     "apk": "apk add nftables",
 }
+# For each value of an SELinux boolean that forbids it, the one that allows it: in Debian, and in Fedora.
+_ALLOW_EXECUTABLE_MEMORY: Final = {"allow_execmem=0": "allow_execmem=1", "deny_execmem=1": "deny_execmem=0"}
 
 
 def host_findings(facts: MachineFacts, purpose: MachinePurpose) -> list[Finding]:
@@ -64,6 +66,8 @@ def host_checks(facts: MachineFacts, purpose: MachinePurpose) -> dict[str, Calla
         checks["the architecture"] = lambda: _architecture_findings(facts)
         checks["the file system"] = lambda: file_system_findings(facts, purpose.data_dir(AGENT))
         checks["the control groups"] = lambda: _cgroup_findings(facts)
+        if facts.selinux_booleans:
+            checks["SELinux"] = lambda: _selinux_findings(facts)
     if purpose.has_pod_network:
         checks["the network tools"] = lambda: _network_tool_findings(facts)
         checks["the firewall"] = lambda: _firewall_findings(facts)
@@ -119,6 +123,16 @@ def _cgroup_findings(facts: MachineFacts) -> Iterator[Finding]:
             yield Finding(
                 problem, "boot a kernel that has it, or delegate it if this is a container", is_fatal=False
             )
+
+
+def _selinux_findings(facts: MachineFacts) -> Iterator[Finding]:
+    # There is no automatic fix, because the boolean applies to other programs of the machine too.
+    for current in sorted(facts.selinux_booleans & _ALLOW_EXECUTABLE_MEMORY.keys()):
+        yield Finding(
+            "SELinux forbids executable memory, which pods with Java, Node.js or another JIT compiler need",
+            f"run `setsebool -P {_ALLOW_EXECUTABLE_MEMORY[current]}`, which applies to all unconfined programs",
+            is_fatal=False,
+        )
 
 
 def _port_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator[Finding]:

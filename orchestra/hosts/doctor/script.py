@@ -107,6 +107,11 @@ done
 dpkg-query -W -f '${db:Status-Status} ${Package} ${Depends}\n' 'linux-image-*' 'linux-modules-extra-*' |
     sed -n 's/^installed /kernel_package /p'
 
+# SELinux. The file of a boolean has its current and its pending value.
+grep -q 1 /sys/fs/selinux/enforce && for name in allow_execmem deny_execmem; do
+    sed "s/^\(.\).*/$name=\1/" "/sys/fs/selinux/booleans/$name" | each selinux
+done
+
 # What can start a service at boot. BusyBox's cron does not read /etc/cron.d.
 [ -d /run/systemd/system ] || [ -e /run/openrc/softlevel ] && say starts_services yes
 for name in cron crond; do
