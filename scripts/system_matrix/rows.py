@@ -211,9 +211,20 @@ def upgrades_orchestra(site: Site) -> str:
 def loses_python(site: Site) -> str:
     """The system's Python is removed"""
     with _as_change_of_system(site):
-        site.apt("purge '?name(^(lib)?python3)'")
+        site.apt("purge $(dpkg --get-selections 'python3*' 'libpython3*' | cut -f 1)")
     site.machine.run("! ls /usr/bin/python3*")
     return "with its libraries"
+
+
+def has_nftables_1(site: Site) -> str:
+    """Debian 12's nftables"""
+    # Ubuntu 22.04 and Rocky Linux 9 have version 1.0. Debian 11's own is too old for the pod network.
+    site.use_suites("bookworm")
+    site.apt("install nftables")
+    site.use_suites("bullseye")
+    python = site.machine.run("python3 -V")
+    expect(python.startswith("Python 3.9."), f"the system now has {python}")
+    return f"{site.machine.run('nft --version')}, beside {python}"
 
 
 def has_short_sudo_path(site: Site) -> str:
@@ -268,7 +279,7 @@ ROWS = {
     ),
     "old-python": Row(
         "Debian 11 with Python 3.9, and the sudo of Rocky Linux",
-        story(before=[has_short_sudo_path]),
+        story(before=[has_nftables_1, has_short_sudo_path]),
         partial(in_namespaces, System("bullseye")),
     ),
     "selinux": Row(

@@ -1,6 +1,7 @@
 """The pod network on several hosts. a and b share a network; c is behind a router; m is the master, and no node."""
 
 import json
+import shutil
 import signal
 import socket
 import sys
@@ -63,7 +64,7 @@ class Hosts(NetnsCluster):
             *flags,
         )
 
-    def agent(self, name, *flags):
+    def agent(self, name, *flags, through=()):
         self.start(
             name,
             "agent",
@@ -72,6 +73,7 @@ class Hosts(NetnsCluster):
             f"--data-dir={name}",
             "--stop-pods",
             *flags,
+            through=through,
         )
 
     def up(self, *flags):
@@ -248,7 +250,35 @@ def test_each_node_says_which_network_it_has_and_why(tmp_path):
         assert hosts.sh("d", "nft list tables") == "table ip theirs\n"
         with hosts.network.entered("a"):
             becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
+        # Once the machines are fixed, the same agents give the same pods addresses of their own.
+        hosts.sh("c", "ip address delete 10.244.200.1/24 dev eth0")
+        hosts.sh("d", "nft delete table ip theirs")
+        for name in "cd":
+            until(
+                lambda name=name: hosts.get("m", "pod", name)["status"]["podIP"], lambda ip: "10.244." in ip
+            )
+        with hosts.network.entered("a"):
+            becomes(lambda: pods_in(dial(pods["a"][0], "web", 80, times=MANY)), set("abcd"))
+        statuses = [pod["status"]["containerStatuses"][0] for pod in hosts.get("m", "pods")["items"]]
+        assert [each["restartCount"] for each in statuses] == [0, 0, 1, 1]
         hosts.stop("b", signal.SIGKILL)
         hosts.agent("b", "--network=host")
         until(lambda: hosts.get("m", "pod", "b")["status"]["reason"], lambda found: found == "PodNetworkLost")
         assert hosts.sh("b", "nft list tables") == ""
+
+
+def test_a_node_gets_its_pod_network_when_nft_is_installed(tmp_path):
+    nft = tmp_path / "nft"
+    shutil.copy(shutil.which("nft"), nft)
+    nft.chmod(0o644)
+    hide_nft = f'mount --bind {nft} {shutil.which("nft")}; exec "$@"'
+    with Hosts(tmp_path, "a") as hosts:
+        hosts.master()
+        hosts.agent("a", through=("unshare", "-m", "sh", "-ec", hide_nft, "-"))
+        until(lambda: hosts.conditions()[0]["message"], lambda found: "nft is missing" in found)
+        assert hosts.apply(service(), netexec("a", "a")) == {"a": [hosts.addresses["a"]]}
+        nft.chmod(0o755)
+        ip = until(lambda: hosts.get("m", "pod", "a")["status"]["podIP"], lambda found: "10.244." in found)
+        with hosts.network.entered("a"):
+            becomes(lambda: pods_in(dial(ip, "web", 80)), {"a"})
+        assert hosts.get("m", "node", "a")["metadata"]["labels"]["orchestra.dev/network"] == "pods"

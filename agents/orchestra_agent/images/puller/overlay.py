@@ -17,6 +17,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
+
 _TRUSTED_OPAQUE_XATTR: Final = "trusted.overlay.opaque"
 _USER_OPAQUE_XATTR: Final = "user.overlay.opaque"
 _OPAQUE_STAND_IN: Final = ".wh..wh..opq"
@@ -47,7 +49,8 @@ def make_opaque(path: bytes) -> bool:
     """Hides a directory's contents in lower layers. Returns False if it used a stand-in. Raises: OSError."""
     try:
         try:
-            os.setxattr(path, _TRUSTED_OPAQUE_XATTR, b"y")
+            # Incus can let a container set trusted.*, but an overlay that is mounted there would ignore it.
+            os.setxattr(path, _TRUSTED_OPAQUE_XATTR if is_host_root() else _USER_OPAQUE_XATTR, b"y")
         except PermissionError:
             # Setting trusted.* needs CAP_SYS_ADMIN. An overlay mounted with `userxattr` reads user.* instead.
             os.setxattr(path, _USER_OPAQUE_XATTR, b"y")

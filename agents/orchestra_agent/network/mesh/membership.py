@@ -1,7 +1,8 @@
 """The node's membership in the mesh: its invitation, and the nodes whose traffic it must encrypt."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from ipaddress import ip_network
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Factory, OnDemand
@@ -9,10 +10,11 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network import devices
+from orchestra_agent.network.addressing.layout import DeviceRange
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.services.frontends import parse_ip
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
-from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
+from orchestra_agent.node.user_ids import owns_network
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
@@ -21,8 +23,8 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.mesh")
 
-# Makes the machine's iptables firewall accept packets. It takes an owner, and matches by built-in chain.
-AcceptInFirewall = Callable[[str, dict[str, list[str]]], None]
+# `FirewallMonitor.accept`.
+AcceptInFirewall = Callable[[str, dict[str, list[str]], Sequence[DeviceRange]], None]
 
 
 def registered_address(settings: AgentSettings, saved_topology: bytes) -> str:
@@ -66,7 +68,7 @@ class MeshMembership:
     @property
     def error(self) -> str:
         """Why this node cannot encrypt the traffic that needs it, or ""."""
-        if not is_host_root() and self.encrypted_nodes():
+        if not owns_network() and self.encrypted_nodes():
             return "the agent does not run as root"
         return self.node.actor.error if self.node.actor is not None else ""
 
@@ -98,7 +100,7 @@ class MeshMembership:
             pass
         except (OSError, ValueError) as error:
             log.warning("ignoring the invitation to the mesh", path=self._invitation, why=error)
-        if not topology.mesh and self._invitation.parent.exists() and is_host_root():
+        if not topology.mesh and self._invitation.parent.exists() and owns_network():
             # The mesh may have ended just before the previous agent process did.
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
@@ -122,7 +124,7 @@ class MeshMembership:
         if cluster.pod_cidrs and cluster.encryption == wire.ClusterNetwork.ENCRYPTION_OFF:
             context.address.require_masters_family()
         if self.node.actor is None and (
-            not context.topology.mesh or not is_host_root() or context.address.is_on_loopback
+            not context.topology.mesh or not owns_network() or context.address.is_on_loopback
         ):
             return
         node = await self.node.get()
@@ -130,7 +132,7 @@ class MeshMembership:
         from google.protobuf.message import DecodeError
 
         from orchestra.pb import mesh_v1_pb2 as pb
-        from orchestra_agent.network.mesh.guard import firewall_matches
+        from orchestra_agent.network.mesh.guard import PROBE_PORT, firewall_matches
 
         try:
             mesh = pb.Mesh.FromString(encoded)
@@ -138,5 +140,6 @@ class MeshMembership:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
         context.address.registered = _own_address_in(mesh, context.settings.name)
-        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {})
+        members = [DeviceRange(ip_network(mesh.cidr), PROBE_PORT, is_relayed=True)] if mesh.cidr else []
+        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {}, members)
         await node.configure(mesh)

@@ -163,6 +163,11 @@ class PodTokens:
                 self._fetched_in_epoch = epoch
                 self._due_ns = began_ns + seconds * NS_PER_SECOND // 2
 
+    async def rewrite(self) -> None:
+        """Writes the files again, because the addresses at which the pod reaches the masters have changed."""
+        self._fetched_in_epoch = None
+        await self.refresh()
+
     async def _fetch_all(self, identity: NodeIdentity, tls: Tls) -> int:
         """Fetches all tokens. Returns the shortest lifetime among them, in seconds."""
         shortest = TOKEN_SECONDS
@@ -233,7 +238,7 @@ class PodTokens:
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only
-            # the host's root can give a file to any uid. A rootless agent may not have that uid mapped.
+            # root can give a file to another uid. A rootless agent may not have that uid mapped.
             if user_ids.host_uid() == 0:
                 files[service_account_files.TOKEN] = token_file(token, self._pod.spec)
             # This creates the folder with the mode and the group of an emptyDir volume, plus the sticky bit.
