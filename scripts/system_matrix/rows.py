@@ -284,7 +284,11 @@ ROWS = {
     ),
     "selinux": Row(
         "SELinux enforcing, in qemu",
-        story(installation=selinux.installs_prepared, throughout=[selinux.enforces]),
+        story(
+            installation=selinux.installs_prepared,
+            meanwhile=[selinux.runs_unconfined, selinux.allows_compilers],
+            throughout=[selinux.enforces],
+        ),
         selinux.in_qemu,
     ),
 }

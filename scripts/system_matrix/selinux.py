@@ -121,3 +121,25 @@ def installs_prepared(site: Site) -> str:
     said = site.type(f"sudo XDG_CACHE_HOME={folder}/cache {python} -I -m orchestra install --yes")
     guest.run(f"umount {folder} && rmdir --parents --ignore-fail-on-non-empty {folder}")
     return expect_ready(site, said)
+
+
+def runs_unconfined(site: Site) -> str:
+    """The master, the agent, HAProxy and the pods"""
+    processes = site.machine.run("ps -o label=,args= -p \"$(pgrep -d, -f '/opt/[o]rchestra|[p]ostgres')\"")
+    contexts = {line.split()[0] for line in processes.splitlines()}
+    expect(contexts == {"system_u:system_r:unconfined_t:s0"}, processes)
+    return "are in the domain unconfined_t"
+
+
+def allows_compilers(site: Site) -> str:
+    """A pod that needs executable memory"""
+    code = "import mmap; mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, mmap.PROT_WRITE | mmap.PROT_EXEC)"
+    script = f"python3 -c '{code}' 2>/dev/null && echo allowed || echo denied"
+    pod = f"orchestra run jit --attach --rm --restart=Never -- sh -c {shlex.quote(script)}"
+    expect("denied" in site.type(pod).split(), "the policy allows it by default")
+    advice = site.type("sudo orchestra doctor || true")
+    expect("`setsebool -P allow_execmem=1`" in advice, advice)
+    # With -P, the policy's files would differ at the end of the story.
+    site.type("sudo setsebool allow_execmem=1")
+    expect("allowed" in site.type(pod).split(), "the doctor's remedy does not help")
+    return "fails, until the doctor's remedy is applied"

@@ -130,7 +130,7 @@ def _selinux_findings(facts: MachineFacts) -> Iterator[Finding]:
     for current in sorted(facts.selinux_booleans & _ALLOW_EXECUTABLE_MEMORY.keys()):
         yield Finding(
             "SELinux forbids executable memory, which pods with Java, Node.js or another JIT compiler need",
-            f"run `setsebool -P {_ALLOW_EXECUTABLE_MEMORY[current]}`, which applies to all unconfined programs",
+            f"run `setsebool -P {_ALLOW_EXECUTABLE_MEMORY[current]}`, which affects other programs too",
             is_fatal=False,
         )
 
