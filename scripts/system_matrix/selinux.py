@@ -44,6 +44,8 @@ class VirtualMachine(machine.Machine):
 
     address = lan.MACHINE
     patience_seconds = float(machine.WAIT_SECONDS)
+    # On a busy machine, the installation takes more than half an hour.
+    command_seconds = 4 * machine.WAIT_SECONDS
     kernel_options = "security=selinux"
 
     def __init__(self, folder: Path) -> None:

@@ -30,6 +30,8 @@ class Machine:
 
     # Further words for the kernel's command line.
     kernel_options = ""
+    # The time limit of `run`.
+    command_seconds = WAIT_SECONDS
 
     def __init__(self, image: Path, folder: Path, devices: Sequence[str] = (), memory: str = "2G") -> None:
         self._memory = memory
@@ -108,7 +110,7 @@ class Machine:
         """What a script prints when root runs it."""
         words = ["ssh", "-F", str(self.ssh_config), "-oBatchMode=yes", HOST, script]
         done = subprocess.run(
-            words, input=stdin, capture_output=True, text=True, timeout=WAIT_SECONDS, check=False
+            words, input=stdin, capture_output=True, text=True, timeout=self.command_seconds, check=False
         )
         expect(
             not (check and done.returncode),
