@@ -141,7 +141,11 @@ def install(site: Site, wheel: Path, options: str = "") -> str:
 
 def installs(site: Site, options: str = "") -> str:
     """orchestra install"""
-    said = install(site, site.wheel, options)
+    return expect_ready(site, install(site, site.wheel, options))
+
+
+def expect_ready(site: Site, said: str) -> str:
+    """Checks an installation, given what it has printed. Returns a summary. Raises: Failed."""
     if site.limitation:
         named = re.findall(r"^\S* +- (.*)", said, re.MULTILINE)
         expect(len(named) == 1 and site.limitation in named[0], f"the limitations are wrong:\n{said}")
