@@ -1,7 +1,7 @@
 """The rows of the matrix: each is a machine, and the story with the steps that are special to it."""
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -14,13 +14,13 @@ from scripts.system_matrix.story import (
     HOME,
     Site,
     Step,
+    as_change_of_system,
     expect_page,
     install,
     installs,
     reboots,
     story,
 )
-from scripts.system_matrix.traces import traces
 from scripts.virtual.image import SUITE
 from scripts.virtual.supplies import POSTGRES_IMAGE
 from tests.released.versions import COMMITS, VERSIONS
@@ -45,15 +45,6 @@ class Row(NamedTuple):
     summary: str
     steps: Sequence[Step]
     boot: Callable[[Path], AbstractContextManager[Machine]] = partial(in_namespaces, System())
-
-
-@contextmanager
-def _as_change_of_system(site: Site) -> Iterator[None]:
-    """What the block adds or removes does not count as a trace of Orchestra."""
-    before = traces(site.machine)
-    yield
-    # The names of Orchestra's links begin with "orch" too.
-    site.changed_by_system |= {line for line in before ^ traces(site.machine) if "orch" not in line}
 
 
 def has_experimental(site: Site) -> str:
@@ -178,7 +169,7 @@ def lacks_conda(site: Site) -> str:
 
 def upgrades_debian(site: Site) -> str:
     """apt full-upgrade, and a reboot"""
-    with _as_change_of_system(site):
+    with as_change_of_system(site):
         site.use_suites(SUITE)
         site.apt("full-upgrade")
         site.apt("autoremove --purge")
@@ -211,7 +202,7 @@ def upgrades_orchestra(site: Site) -> str:
 
 def loses_python(site: Site) -> str:
     """The system's Python is removed"""
-    with _as_change_of_system(site):
+    with as_change_of_system(site):
         site.apt("purge $(dpkg --get-selections 'python3*' 'libpython3*' | cut -f 1)")
     site.machine.run("! ls /usr/bin/python3*")
     return "with its libraries"
@@ -287,7 +278,7 @@ ROWS = {
         "SELinux enforcing, in qemu",
         story(
             installation=selinux.installs_prepared,
-            meanwhile=[selinux.runs_unconfined, selinux.allows_compilers],
+            meanwhile=[selinux.runs_unconfined],
             throughout=[selinux.enforces],
         ),
         selinux.in_qemu,

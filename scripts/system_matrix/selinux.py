@@ -13,10 +13,12 @@ from scripts.harness.tour import expect
 from scripts.installer.programs import ROOT
 from scripts.system_matrix import lan
 from scripts.system_matrix.selinux_image import selinux_image
-from scripts.system_matrix.story import Site, expect_ready
+from scripts.system_matrix.story import Site, as_change_of_system, expect_ready
+from scripts.system_matrix.traces import traces
 from scripts.virtual import image, machine
 from scripts.virtual.node_machine import add_tap, mac_address
 
+_REMEDY = "setsebool -P allow_execmem=1"
 _TAP = "machine"
 _SPARE_DISK = "spare.disk"
 _SPARE_BYTES = 4 << 30
@@ -110,8 +112,19 @@ def _prepare_installer(wheel: Path, folder: Path) -> str:
     return python
 
 
+def _follow_refusal(site: Site, command: str) -> None:
+    """Checks that the install command changes nothing at first, and runs the remedy that it names."""
+    before = traces(site.machine)
+    refusal = site.type(f"! {command}")
+    expect(f"`{_REMEDY}`" in refusal, refusal)
+    changes = traces(site.machine) ^ before
+    expect(not changes, f"the refused installation has changed: {sorted(changes)[:20]}")
+    with as_change_of_system(site):
+        site.type(f"sudo {_REMEDY}")
+
+
 def installs_prepared(site: Site) -> str:
-    """orchestra install"""
+    """orchestra install, after the remedy of its refusal"""
     # Emulated, pip and the packing of the bundle would take half an hour. So this machine does both.
     guest = site.machine
     assert isinstance(guest, VirtualMachine)
@@ -120,7 +133,9 @@ def installs_prepared(site: Site) -> str:
     image.make_disk(folder, guest.folder / _SPARE_DISK, f"{_SPARE_BYTES >> 10}k")
     # The files get the label of the install command's temporary folder in /opt.
     guest.run(f"mkdir -p {folder} && mount -o context=system_u:object_r:usr_t:s0 /dev/vdb {folder}")
-    said = site.type(f"sudo XDG_CACHE_HOME={folder}/cache {python} -I -m orchestra install --yes")
+    command = f"sudo XDG_CACHE_HOME={folder}/cache {python} -I -m orchestra install --yes"
+    _follow_refusal(site, command)
+    said = site.type(command)
     guest.run(f"umount {folder} && rmdir --parents --ignore-fail-on-non-empty {folder}")
     return expect_ready(site, said)
 
@@ -131,17 +146,3 @@ def runs_unconfined(site: Site) -> str:
     contexts = {line.split()[0] for line in processes.splitlines()}
     expect(contexts == {"system_u:system_r:unconfined_t:s0"}, processes)
     return "are in the domain unconfined_t"
-
-
-def allows_compilers(site: Site) -> str:
-    """A pod that needs executable memory"""
-    code = "import mmap; mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, mmap.PROT_WRITE | mmap.PROT_EXEC)"
-    script = f"python3 -c '{code}' 2>/dev/null && echo allowed || echo denied"
-    pod = f"orchestra run jit --attach --rm --restart=Never -- sh -c {shlex.quote(script)}"
-    expect("denied" in site.type(pod).split(), "the policy allows it by default")
-    advice = site.type("sudo orchestra doctor || true")
-    expect("`setsebool -P allow_execmem=1`" in advice, advice)
-    # With -P, the policy's files would differ at the end of the story.
-    site.type("sudo setsebool allow_execmem=1")
-    expect("allowed" in site.type(pod).split(), "the doctor's remedy does not help")
-    return "fails, until the doctor's remedy is applied"

@@ -5,8 +5,8 @@ import re
 import shlex
 import socket
 import ssl
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -102,6 +102,15 @@ class Site:
 
 
 Step = Callable[[Site], str]
+
+
+@contextmanager
+def as_change_of_system(site: Site) -> Iterator[None]:
+    """What the block adds or removes does not count as a trace of Orchestra."""
+    before = traces(site.machine)
+    yield
+    # The names of Orchestra's links begin with "orch" too.
+    site.changed_by_system |= {line for line in before ^ traces(site.machine) if "orch" not in line}
 
 
 def wait_for_boot(site: Site) -> None:

@@ -130,9 +130,9 @@ def _selinux_findings(facts: MachineFacts) -> Iterator[Finding]:
     # There is no automatic fix, because the boolean applies to other programs of the machine too.
     for current in sorted(facts.selinux_booleans & _ALLOW_EXECUTABLE_MEMORY.keys()):
         yield Finding(
-            "SELinux forbids executable memory, which pods with Java, Node.js or another JIT compiler need",
+            "SELinux forbids executable memory, which HAProxy needs, as do pods with Java or Node.js",
             f"run `setsebool -P {_ALLOW_EXECUTABLE_MEMORY[current]}`, which affects other programs too",
-            is_fatal=False,
+            is_fatal=True,
         )
 
 
