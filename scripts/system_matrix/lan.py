@@ -1,7 +1,7 @@
 """The network of a row: a bridge with a router, which has no way out.
 
 The router answers DNS and HTTP. It fetches from Debian's archive, PyPI and conda-forge on behalf of the
-machines, and from nowhere else. It has no route to the pods, so it answers only those that are masqueraded.
+machines, and from nowhere else. It has no route to the pods, so a pod reaches it only by masquerading.
 """
 
 import os

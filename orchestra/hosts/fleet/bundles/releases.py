@@ -93,9 +93,9 @@ runpy.run_path(sys.argv.pop(1), run_name="__main__")' "$1/bin/orchestra" version
 """
 )
 
-# The arguments are a build's name, its name for the case that the host has it with other parts, and the names
-# of its parts. It prints which of the two names applies, and then those that the host lacks. If the release
-# is there but does not start, it prints all names, because any of the parts may be damaged.
+# The arguments are a release's name, the same name with a suffix, and the names of its parts. It prints the
+# name to use, which has the suffix if the host has this release with other parts. Then it prints the release
+# and the parts that the host lacks. A release that does not start counts as missing with all its parts.
 _LIST_MISSING: Final = r"""
 release=$1 variant=$2
 shift 2
