@@ -84,7 +84,7 @@ class _OpenGroup:
 
 
 def translate(pattern: str, instructions_max: int) -> list[Instruction]:
-    """A pattern is invalid. The message is "PROBLEM: PART OF THE PATTERN", or only the problem."""
+    """Returns the program of a pattern. Raises: InvalidPattern."""
     return _Parser(pattern, instructions_max).parse()
 
 
