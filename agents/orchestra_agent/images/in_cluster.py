@@ -108,8 +108,8 @@ class ClusterImages(NodeImages):
         try:
             wanted = parse_reference(reference)
             wanted = wanted._replace(tag="") if wanted.digest else wanted
-            record = self._find(wanted)
-            if wanted.host or (record is not None and not self._is_outdated(record, wanted)):
+            record = self._local.find(wanted)
+            if wanted.host or (record is not None and not self._local.is_outdated(record, wanted)):
                 return record is not None and is_pushed_folder(record.image)
             addresses, tls_files = self._masters()
             self._layout.create()

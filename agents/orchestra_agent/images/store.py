@@ -1,21 +1,13 @@
-"""The node's image store: tracks which images are present, their names, and which of them are in use.
-
-It applies a container's imagePullPolicy, shares a pull between concurrent callers, and removes unused images.
-A tag has *moved* when the masters have told the node that it now names another image in their registry.
-"""
+"""The node's image store: applies a container's imagePullPolicy, and shares a pull between its callers."""
 
 import asyncio
-import itertools
-import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
-from orchestra.images.oci import labels
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.errors import STORAGE_FAILURE, FormatError
 from orchestra.images.oci.references import Reference, parse_reference
@@ -28,7 +20,8 @@ from orchestra_agent.images.contract import (
     Progress,
     UnpackedImage,
 )
-from orchestra_agent.images.layout import FILES_FOLDER, ImageStoreLayout, list_entries
+from orchestra_agent.images.layout import FILES_FOLDER, ImageStoreLayout
+from orchestra_agent.images.local_images import LocalImages
 from orchestra_agent.images.puller_process import NoSpaceForImage, PullerJob, PullerProcess
 from orchestra_agent.images.records import LocalImageRecord
 from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
@@ -36,8 +29,6 @@ from orchestra_agent.node.pressure import EvictionSignal, disk_thresholds
 log = get_logger("agent.images")
 # How long the puller keeps running after a pull from the masters, because a user often pushes again soon.
 _LINGER_S: Final = 60.0
-# New images are synced to the disk after this delay, so that their pods start first.
-_SYNC_DELAY_S: Final = 2.0
 # How long a pull waits for the list of peers, before it goes on without them.
 _PEERS_TIMEOUT_S: Final = 1.0
 
@@ -50,7 +41,7 @@ class _Pull:
     def __init__(
         self, number: int, reference: Reference, secrets: Sequence[bytes], local: LocalImageRecord | None
     ) -> None:
-        # The pull's sequence number, from `NodeImages._sequence_numbers`.
+        # The pull's sequence number, from `LocalImages.next_number`.
         self.number = number
         self.reference = reference
         self.secrets = tuple(secrets)
@@ -89,24 +80,8 @@ class NodeImages:
         # Why the machine denies them, with the remedy; "" if the node has chosen to do without them.
         self.namespace_denial = ""
         self._puller = PullerProcess(self._layout.root, lambda: disk_thresholds(data_dir, self.eviction))
-        # The records by image id, by name, and by holder.
-        self._records: dict[str, LocalImageRecord] = {}
-        self._by_name: dict[str, LocalImageRecord] = {}
-        self._by_holder: dict[str, LocalImageRecord] = {}
         self._pulls: list[_Pull] = []
-        # Numbers the pulls and the moves of tags, in the order in which they happen.
-        self._sequence_numbers = itertools.count(1)
-        # Maps each name whose tag has moved to the sequence number of that move. The result of a pull with a
-        # lower number is outdated.
-        self._tag_moves: dict[str, int] = {}
-        self._subscribers: list[Callable[[], None]] = []
-        self._unsaved: set[LocalImageRecord] = set()
-        # Held while records are written.
-        self._save_lock = asyncio.Lock()
-        # Held while folders are synced, discarded or deleted. Take it before `_save_lock`.
-        self._folders_lock = asyncio.Lock()
-        # Wakes the background task that saves records, empties the trash and syncs new folders to disk.
-        self._needs_flush = asyncio.Event()
+        self._local = LocalImages(self._layout, lambda: {part for each in self._pulls for part in each.parts})
 
     async def open(self, id_maps: str | None = None) -> None:
         """Loads the images that are on disk. Raises: OSError.
@@ -117,23 +92,7 @@ class NodeImages:
         """
         if id_maps is not None and self._layout.adopt_id_maps(id_maps):
             log.warning("images will be pulled again, because the agent's uid and gid maps have changed")
-        self._layout.recover()
-        for folder in list_entries(self._layout.records):
-            try:
-                record = LocalImageRecord(folder)
-            except (OSError, ValueError, KeyError, TypeError) as error:
-                log.warning("an image is damaged, and has to be pulled again", folder=folder, error=error)
-                self._layout.discard([folder])
-                continue
-            self._records[record.image.id] = record
-            names, record.names = record.names, {}
-            for name, number in names.items():
-                self._set_name(record, name, number)
-        last = max((record.names[name] for name, record in self._by_name.items()), default=0)
-        self._sequence_numbers = itertools.count(last + 1)
-        has_temporary = any(_expiry_ns(record) is not None for record in self._records.values())
-        if has_temporary or self._layout.unsynced() or list_entries(self._layout.trash):
-            self._needs_flush.set()
+        self._local.load()
 
     async def close(self) -> None:
         """Cancels all pulls. Partial downloads stay on disk, and are resumed after a restart."""
@@ -142,8 +101,12 @@ class NodeImages:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self._puller.close()
-        if self._records:
-            await self._flush()
+        if self._local.by_id:
+            await self._local.flush()
+
+    async def flush_in_background(self) -> None:
+        """Syncs new images to disk and deletes removed ones, until it is cancelled. Run it after `open`."""
+        await self._local.flush_in_background()
 
     async def ensure(
         self, reference: str, policy: str, secrets: Sequence[bytes], holder: str, progress: Progress
@@ -154,7 +117,9 @@ class NodeImages:
         with which it was pulled.
         """
         wanted = _parse(reference)
-        record = self._find(wanted) or (self._find(wanted.qualified()) if policy == "Never" else None)
+        record = self._local.find(wanted)
+        if record is None and policy == "Never":
+            record = self._local.find(wanted.qualified())
         problem = "is not present"
         # The entry "" means that no secret is needed.
         if record and "" not in record.secrets and not any(digest_of(s) in record.secrets for s in secrets):
@@ -167,9 +132,9 @@ class NodeImages:
                 )
         elif record is None or policy == "Always":
             record = await self._join_pull(wanted, secrets, progress, present=None)
-        elif self._is_outdated(record, wanted):
+        elif self._local.is_outdated(record, wanted):
             record = await self._join_pull(wanted, secrets, progress, present=record)
-        return self._hold(record, holder)
+        return self._local.hold(record, holder)
 
     def mark_tag_outdated(self, name: str) -> None:
         """Marks a tag as out of date, so that the next `ensure` asks the masters again.
@@ -177,82 +142,52 @@ class NodeImages:
         If they do not answer, the present image is kept.
         """
         wanted = _parse(name)
-        if wanted.tag and (self._find(wanted) or any(pull.reference == wanted for pull in self._pulls)):
-            self._tag_moves[str(wanted)] = next(self._sequence_numbers)
+        if wanted.tag and (self._local.find(wanted) or any(pull.reference == wanted for pull in self._pulls)):
+            self._local.tag_moves[str(wanted)] = self._local.next_number()
 
     def hold(self, image_id: str, holder: str) -> UnpackedImage | None:
         """Holds an image by its id, without pulling. Returns None if the image is not there."""
-        return self._hold(self._records[image_id], holder) if image_id in self._records else None
+        record = self._local.by_id.get(image_id)
+        return self._local.hold(record, holder) if record else None
 
     def release(self, holder: str) -> None:
         """Releases the holder's image, and records this as the image's last use."""
-        if record := self._by_holder.pop(holder, None):
-            self._touch(record)
-            if _expiry_ns(record) is not None:
-                self._needs_flush.set()
+        self._local.release(holder)
 
     async def flatten(self, image: UnpackedImage) -> str:
         """Returns a directory in which the image's layers are merged. The puller builds it on first use."""
-        if image.id not in self._records:
+        if image.id not in self._local.by_id:
             raise ImageFailure(f"the image {image.id} is not on this node")
-        folder = self._layout.flat / self._records[image.id].folder.name
+        folder = self._layout.flat / self._local.by_id[image.id].folder.name
         if not folder.exists():
             try:
                 async with self._puller.job(flatten=image.layers, key=folder.name) as job:
                     await job.receive()
             except OSError as error:
                 raise ImageFailure(f"cannot start the process that unpacks images: {error}") from error
-            self._needs_flush.set()
+            self._local.flush_soon()
         return str(folder / FILES_FOLDER)
 
     def list_images(self) -> list[ListedImage]:
-        held = set(self._by_holder.values())
-        return [_to_listed_image(record, record in held) for record in self._records.values()]
+        return self._local.list_images()
 
     def subscribe(self, changed: Callable[[], None]) -> None:
         """Calls `changed` whenever an image or an image name is added or removed."""
-        self._subscribers.append(changed)
+        self._local.subscribers.append(changed)
 
     async def remove(self, reference: str) -> None:
         """Removes a name, and the image too if that was its last name or the reference has a digest.
 
         Raises: ImageFailure if the image is unknown or in use.
         """
-        wanted = _parse(reference)
-        async with self._folders_lock, self._save_lock:
-            record = self._find(wanted) or self._find(wanted.qualified())
-            if record is None:
-                raise ImageFailure(f"the image {reference} is not on this node")
-            if self._is_needed(record):
-                raise ImageFailure(f"the image {reference} is in use: delete its pods first")
-            for name in list(record.names):
-                if record.full_name(name) == record.full_name(str(wanted)):
-                    self._remove_name(name)
-            if wanted.digest or not record.names:
-                self._drop(record)
-        self._notify_subscribers()
-        await self._collect_garbage()
-        await self._save()
+        await self._local.remove(_parse(reference), reference)
 
     async def prune(self, enough: Callable[[], bool] = lambda: False) -> list[ListedImage]:
         """Removes unused images, least recently used first, until `enough` returns True. Returns them.
 
         The leftovers of failed pulls are removed before any image.
         """
-        removed = []
-        if not enough():
-            await self._collect_garbage()
-        for record in sorted(self._records.values(), key=lambda each: each.used_ns):
-            if enough():
-                break
-            async with self._folders_lock, self._save_lock:
-                if self._is_needed(record) or self._records.get(record.image.id) is not record:
-                    continue
-                removed.append(_to_listed_image(record, is_held=False))
-                self._drop(record)
-            self._notify_subscribers()
-            await self._collect_garbage()
-        return removed
+        return await self._local.prune(enough)
 
     # Pulls.
 
@@ -268,13 +203,13 @@ class NodeImages:
         `present` is given if the node has an image of this name, but the tag has moved. Then only the masters
         are asked, and `present` is returned unless they supply another image.
         """
-        moved_at = self._tag_moves.get(str(wanted), 0)
+        moved_at = self._local.tag_moves.get(str(wanted), 0)
         for pull in self._pulls:
             is_same = (pull.reference, pull.secrets) == (wanted, tuple(secrets))
             if is_same and pull.number > moved_at and not pull.task.done():
                 break
         else:
-            pull = _Pull(next(self._sequence_numbers), wanted, secrets, self._find(wanted))
+            pull = _Pull(self._local.next_number(), wanted, secrets, self._local.find(wanted))
             pull.task = asyncio.create_task(self._pull(pull, present))
             self._pulls.append(pull)
         pull.callers.append(progress)
@@ -296,7 +231,7 @@ class NodeImages:
                     raise
             # `_try_pull` has emptied `pull.parts`, so the local image of this name may have been removed to
             # make room. If it is still there, protect it from removal again.
-            if local := self._records.get(pull.local_id):
+            if local := self._local.by_id.get(pull.local_id):
                 pull.parts.append(local.folder.name)
             else:
                 pull.local_id = ""
@@ -312,8 +247,7 @@ class NodeImages:
         budget = DiskBudget(self._layout.root, disk_thresholds(self._layout.root, self.eviction))
         # What may still be used before the disk reaches the eviction thresholds.
         bytes_before, inodes_before = budget.remaining()
-        unused = sum(each.image.size_bytes for each in self._records.values() if not self._is_needed(each))
-        if inodes_before and unused < bytes_before:
+        if inodes_before and self._local.unused_bytes() < bytes_before:
             return False
 
         def has_doubled() -> bool:
@@ -328,7 +262,7 @@ class NodeImages:
     async def _try_pull(self, pull: _Pull, present: LocalImageRecord | None) -> LocalImageRecord:
         addresses, tls_files = self._masters()
         # The puller does not read the config of a `known` image, so it would not report its health check.
-        local = self._records.get(pull.local_id)
+        local = self._local.by_id.get(pull.local_id)
         known = pull.local_id if local is not None and local.image.health_check is not None else ""
         try:
             self._layout.create()
@@ -346,12 +280,12 @@ class NodeImages:
         except NoSpaceForImage:
             # The layers that the pull has finished are removed, or they would keep the disk full.
             pull.parts = []
-            await self._collect_garbage()
+            await self._local.collect_garbage()
             raise
         except (OSError, ValueError) as error:
             raise ImageFailure(f"{STORAGE_FAILURE} {self._layout.root}: {error}") from error
         finally:
-            self._needs_flush.set()
+            self._local.flush_soon()
 
     async def _handle_replies(
         self, job: PullerJob, pull: _Pull, present: LocalImageRecord | None
@@ -378,30 +312,24 @@ class NodeImages:
             return present
         # The masters' registry offers no replacement, so the local image counts as current again.
         if present is not None and "id" not in found:
-            self._set_name(present, str(pull.reference), pull.number)
+            self._local.set_name(present, str(pull.reference), pull.number)
             return present
         if "id" not in found:
             raise NotAPushedFolder(found.get("unanswered", ""), self.namespace_denial)
         pull.parts += found["parts"]
         if found["from_masters"]:
             self._puller.linger(_LINGER_S)
-        if found["id"] not in self._records:
+        if found["id"] not in self._local.by_id:
             # The puller starts the download when it gets the peers' URLs. Its last reply has no `progress`.
             job.send(peers=await self._peers_of(found["id"]) if found["from_masters"] else [])
             while done_and_total_bytes := (await job.receive()).get("progress"):
                 for progress in list(pull.callers):
                     progress(*done_and_total_bytes)
-        record = self._records.get(found["id"]) or LocalImageRecord(self._layout.records / found["key"])
-        self._records[found["id"]] = record
+        record = self._local.by_id.get(found["id"]) or LocalImageRecord(self._layout.records / found["key"])
         if "health_check" in found:
             record.set_health_check(found["health_check"])
         record.add_accepted_secret(found["secret"])
-        if pull.reference.tag:
-            for name in {str(pull.reference), record.full_name(str(pull.reference))}:
-                self._set_name(record, name, pull.number)
-        self._touch(record)
-        self._notify_subscribers()
-        await self._save(record)
+        await self._local.add(record, pull.reference, pull.number)
         return record
 
     async def _peers_of(self, image_id: str) -> list[str]:
@@ -412,120 +340,6 @@ class NodeImages:
             log.info("cannot find other nodes with an image", image=image_id, error=repr(error))
             return []
 
-    # Names and holders.
-
-    def _find(self, wanted: Reference) -> LocalImageRecord | None:
-        if wanted.digest:
-            return self._records.get(str(wanted)) or self._records.get(str(wanted.qualified()))
-        return self._by_name.get(str(wanted))
-
-    def _is_outdated(self, record: LocalImageRecord, wanted: Reference) -> bool:
-        """Returns whether the tag `wanted` has moved since a pull resolved it to this image."""
-        return record.names.get(str(wanted), 0) < self._tag_moves.get(str(wanted), 0)
-
-    def _set_name(self, record: LocalImageRecord, name: str, number: int) -> None:
-        """Points a name at an image, unless a pull with a higher sequence number has set the name."""
-        if former := self._by_name.get(name):
-            if former.names[name] > number:
-                return
-            del former.names[name]
-            self._unsaved.add(former)
-        record.names[name] = number
-        self._by_name[name] = record
-
-    def _remove_name(self, name: str) -> None:
-        record = self._by_name.pop(name)
-        del record.names[name]
-        self._tag_moves.pop(name, None)
-        self._unsaved.add(record)
-
-    def _hold(self, record: LocalImageRecord, holder: str) -> UnpackedImage:
-        self.release(holder)
-        self._by_holder[holder] = record
-        self._touch(record)
-        return record.image
-
-    def _touch(self, record: LocalImageRecord) -> None:
-        record.used_ns = time.time_ns()
-        self._unsaved.add(record)
-
-    def _is_needed(self, record: LocalImageRecord) -> bool:
-        return record in self._by_holder.values() or any(
-            record.folder.name in pull.parts for pull in self._pulls
-        )
-
-    def _notify_subscribers(self) -> None:
-        for changed in self._subscribers:
-            changed()
-
-    # The disk.
-
-    def _drop(self, record: LocalImageRecord) -> None:
-        self._layout.discard([record.folder])
-        for name in list(record.names):
-            self._remove_name(name)
-        del self._records[record.image.id]
-        self._unsaved.discard(record)
-
-    async def _collect_garbage(self) -> None:
-        """Deletes the files and folders that belong to no image and to no running pull."""
-        layout = self._layout
-        async with self._folders_lock:
-            needed = {part for record in self._records.values() for part in record.parts}
-            needed.update(*(pull.parts for pull in self._pulls))
-            found = list_entries(layout.partial, layout.blobs, layout.records, layout.flat, layout.layers)
-            layout.discard(path for path in found if path.name not in needed)
-            if list_entries(layout.trash):
-                await in_thread(layout.empty_trash)
-
-    async def _save(self, *only: LocalImageRecord) -> None:
-        """Writes the given records to disk. Without arguments, writes all unsaved records."""
-        async with self._save_lock:
-            for record in only or list(self._unsaved):
-                self._unsaved.discard(record)
-                try:
-                    await in_thread(record.save)
-                except OSError as error:
-                    self._unsaved.add(record)
-                    log.warning("cannot save the names of an image", image=record.image.id, error=error)
-
-    async def flush_in_background(self) -> None:
-        """Syncs new images to disk and deletes removed ones, until it is cancelled. Run it after `open`."""
-        while await self._needs_flush.wait():
-            await asyncio.sleep(_SYNC_DELAY_S)
-            self._needs_flush.clear()
-            await self._remove_expired()
-            await self._flush()
-
-    async def _remove_expired(self) -> None:
-        """Removes the unused images whose label KEEP_SECONDS has run out, and wakes up for the others."""
-        for record in list(self._records.values()):
-            expiry_ns = _expiry_ns(record)
-            if expiry_ns is None or self._is_needed(record):
-                continue
-            if (seconds := (expiry_ns - time.time_ns()) / 1e9) > 0:
-                asyncio.get_running_loop().call_later(seconds, self._needs_flush.set)
-                continue
-            try:
-                await self.remove(record.image.id)
-            except (ImageFailure, OSError) as error:
-                log.info("cannot remove an expired image", image=record.image.id, error=error)
-
-    async def _flush(self) -> None:
-        await self._save()
-        try:
-            async with self._folders_lock:
-                await in_thread(self._layout.empty_trash)
-                await in_thread(self._layout.sync)
-        except OSError as error:
-            log.warning("cannot sync new images: after a reboot they are pulled again", error=error)
-
-
-def _expiry_ns(record: LocalImageRecord) -> int | None:
-    """Returns when an image is removed unless it is used again, or None if it is kept."""
-    seconds = record.image.config.labels.get(labels.KEEP_SECONDS, "")
-    return record.used_ns + int(seconds) * 10**9 if seconds.isdecimal() and len(seconds) < 9 else None
-
 
 def _parse(reference: str) -> Reference:
     """Parses an image name, and drops its tag if it also has a digest. Raises: ImageFailure."""
@@ -534,11 +348,3 @@ def _parse(reference: str) -> Reference:
     except FormatError as error:
         raise ImageFailure(str(error), INVALID_NAME) from None
     return parsed._replace(tag="") if parsed.digest else parsed
-
-
-def _to_listed_image(record: LocalImageRecord, is_held: bool) -> ListedImage:
-    names = tuple(sorted(set(map(record.full_name, record.names))))
-    image = record.image
-    return ListedImage(
-        image.id, names, image.size_bytes, record.used_ns, is_held, image.config, image.health_check
-    )
