@@ -7,28 +7,23 @@ lowercase "event" is always an input of the state machine, and not a Kubernetes 
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from functools import partial
-from typing import TYPE_CHECKING, Any, assert_never
+from typing import Any, assert_never
 
 from orchestra.aio.actor import MessageActor
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.phases import requests_restart
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.node import user_ids
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import checkpoint, events, instructions, resize
 from orchestra_agent.pod_model.lifecycle.machine import PodMachine
 from orchestra_agent.pod_model.lifecycle.plans import ephemeral_plan, plan_of
 from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
-from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.configs import ConfigKey, NotKnownYet
-from orchestra_agent.pod_model.spec.devices import uses_devices
 from orchestra_agent.pod_model.spec.environment import HostPort
 from orchestra_agent.pods.checkpoint_writer import CheckpointWriter
 from orchestra_agent.pods.containers.pod_images import PodImages
@@ -36,21 +31,14 @@ from orchestra_agent.pods.containers.resizing import PodResizer
 from orchestra_agent.pods.containers.runner import ContainerRunner
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.messages import AddressChanged, Message, NetworkChanged, PodChanged
-from orchestra_agent.pods.pressure_admission import pressure_failure
+from orchestra_agent.pods.provisioning import PodProvisioner
 from orchestra_agent.pods.reporting import StatusReporter
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
-from orchestra_agent.pods.sandboxes.sandbox import PodSandbox
 from orchestra_agent.pods.start_meter import StartMeter
 from orchestra_agent.pods.timers import Timers
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import PodRejected, VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
-from orchestra_agent.volumes.pod_volumes import PodVolumes
-from orchestra_agent.volumes.tokens.pod_tokens import PodTokens
-
-if TYPE_CHECKING:
-    from orchestra_agent.pods.devices import PodDevices
 
 log = get_logger("agent.pod")
 
@@ -84,34 +72,6 @@ class PodWorker(MessageActor[Message]):
         # Whether the pod's sandbox was opened before this worker was created, so that it skips admission.
         self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
         self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
-        self._directory = PodDirectory.of(context.settings.data_dir, pod)
-        spawner_root = context.runtime.spawner_root
-        self._tokens = tokens = PodTokens(
-            pod,
-            context.tokens,
-            self._directory,
-            spawner_root,
-            self._sources_changed,
-            partial(context.record, pod, "Warning", "TokenMissing"),
-            network.api_addresses_for_pod,
-        )
-        self._volumes = PodVolumes(
-            pod,
-            self._directory,
-            context.node,
-            context.configs,
-            spawner_root,
-            tokens.projected,
-            # The third argument records Events about the PersistentVolumes.
-            VolumeAccess(
-                context.volumes,
-                context.mount_namespace,
-                partial(context.record, pod, "Normal"),
-                context.volume_views,
-                context.mirrors,
-            ),
-            context.csi,
-        )
         self._unsubscribe: Callable[[], None] = lambda: None
         self._images = PodImages(self.uid, self.state, context, self._send_soon)
         self._tasks: set[asyncio.Task[None]] = set()
@@ -119,46 +79,44 @@ class PodWorker(MessageActor[Message]):
         self._layer_deletions: set[asyncio.Task[None]] = set()
         self._timers = Timers(self._send_soon)
         self.resizer = PodResizer(self.state, pod, context, self.tell, self._spawn, self._on_resized)
-        # The pod with the resources that the node has allocated, which during a resize differ from its spec.
-        self._volumes.pod = allocated = self.resizer.allocated()
-        self._runner = ContainerRunner(
-            allocated, context, self._directory, self.tell, tokens, network, self._images, self.resizer
+        self._provisioner = provisioner = PodProvisioner(
+            pod,
+            self.state,
+            context,
+            network,
+            self._images,
+            allocated=self.resizer.allocated,
+            send=self.tell,
+            send_soon=self._send_soon,
+            token_changed=self._sources_changed,
+            is_open=self._is_resumed,
         )
-        self._devices = self._runner.devices = self._new_devices()
+        self._volumes = provisioner.volumes
+        self._runner = ContainerRunner(
+            self.resizer.allocated(),
+            context,
+            provisioner.directory,
+            self.tell,
+            provisioner.tokens,
+            network,
+            self._images,
+            self.resizer,
+        )
+        self._devices = self._runner.devices = provisioner.devices
         self._status = StatusReporter(pod, self.state, network, context)
         # The run of each container that was starting when its configuration changed. If that start fails, it
         # may have used the old configuration, and is retried at once.
         self._stale_starts: dict[str, int] = {}
         # Whether `started` has run before. It runs again if the supervisor restarts the actor after an error.
         self._started = False
-        self._opening: asyncio.Task[None] | None = None
-        self._discarding: asyncio.Task[None] | None = None
         # Set from the pod's admission until all its containers have started.
         self._start_meter: StartMeter | None = None
+        self._opening: asyncio.Task[None] | None = None
+        self._discarding: asyncio.Task[None] | None = None
         self._finishing: asyncio.Task[None] | None = None
         # Whether the pod was deleted and is being removed. It then gets no more checkpoints or statuses.
         self._finished = False
         self._checkpoints = CheckpointWriter(context.runtime, pod.metadata.uid)
-        self._sandbox = PodSandbox(
-            pod,
-            context,
-            self._directory,
-            self._volumes,
-            self.resizer.allocated,
-            self.tell,
-            self._volume_failed,
-            # If the sandbox is not open yet, its `open` sets this later.
-            leased=machine is not None and machine.state.stage is not Stage.OPENING and needs_lease(pod),
-        )
-
-    def _new_devices(self) -> "PodDevices | None":
-        """Returns the object that gets the pod its devices, or None if it needs none."""
-        node = self._context.devices
-        if node is None or not uses_devices(self._pod):
-            return None
-        from orchestra_agent.pods.devices import PodDevices
-
-        return PodDevices(self._pod, self.state, self._context, node, self._directory, self._send_soon)
 
     # -- state ---------------------------------------------------------------------------------------
 
@@ -179,11 +137,11 @@ class PodWorker(MessageActor[Message]):
         That applies to pods with the annotation `orchestra.dev/at-most-one: "true"`, which the StatefulSet
         controller sets.
         """
-        return self._sandbox.leased
+        return self._provisioner.sandbox.leased
 
     @property
     def directory(self) -> PodDirectory:
-        return self._directory
+        return self._provisioner.directory
 
     @property
     def runner(self) -> ContainerRunner:
@@ -214,7 +172,7 @@ class PodWorker(MessageActor[Message]):
         now = self._now()
         if self.state.stage is not Stage.CLOSED:
             self._unsubscribe = self._context.configs.subscribe(self._config_changed)
-            self._tokens.start()
+            self._provisioner.tokens.start()
         if self._started or self._is_resumed:
             self._is_resumed = False
             self._started = True
@@ -227,30 +185,12 @@ class PodWorker(MessageActor[Message]):
                 self._spawn(self.resizer.sync())
             return
         self._started = True
-        rejection = await self._admit()
+        rejection = await self._provisioner.admit()
         if rejection is None:
             self._start_meter = StartMeter(self._pod, self.state)
             self._carry_out(self._machine.begin(now))
         else:
             self._carry_out(self._machine.step(rejection, now))
-
-    async def _admit(self) -> events.PodFailed | None:
-        """Admits the pod, and reserves its addresses and ports. Returns the event of a rejection, or None."""
-        runtime = self._context.runtime
-        own_network = self.network.can_have_own_namespace
-        failure = unsupported_pod_failure(
-            self._pod,
-            runtime.isolation,
-            agent_uid=user_ids.host_uid(),
-            own_network=own_network,
-            unsupported=runtime.unsupported,
-            id_count=user_ids.agent_namespace.count,
-        )
-        failure = failure or pressure_failure(self._pod, self._context.pressure_conditions())
-        failure = failure or resize.admission_failure(self._pod, self._context.resources_for(self.uid))
-        if failure is not None:
-            return events.PodFailed(*failure)
-        return await self.network.reserve()
 
     def drained(self) -> None:
         """Handles the master's confirmation that no node routes new connections to the deleted pod any more.
@@ -318,10 +258,7 @@ class PodWorker(MessageActor[Message]):
         self._stop_background_work()
 
     def _stop_background_work(self) -> None:
-        # Opening the sandbox may be waiting for the node's IP address to become available. This ends that.
-        self._sandbox.stop_waiting()
-        if self._devices is not None:
-            self._devices.stop_waiting()
+        self._provisioner.stop_waiting()
         self._unsubscribe()
         self._timers.clear()
         self.resizer.close()
@@ -336,7 +273,7 @@ class PodWorker(MessageActor[Message]):
         """Applies a new version of the manifest, which may delete the pod, resize it, or add containers."""
         old, self._pod = self._pod, pod
         self.network.update(pod)
-        self.resizer.pod = self._sandbox.pod = self._status.pod = pod
+        self.resizer.pod = self._provisioner.sandbox.pod = self._status.pod = pod
         self._runner.pod = self._volumes.pod = self.resizer.allocated()
         if self.resizer.has_work:
             self._spawn(self.resizer.sync())
@@ -431,14 +368,14 @@ class PodWorker(MessageActor[Message]):
             case instructions.StartContainer():
                 self._spawn(self._start_container(instruction))
             case instructions.OpenSandbox():
-                self._opening = self._spawn(self._open())
+                self._opening = self._spawn(self._provisioner.open())
             case instructions.DiscardSandbox():
                 # A late event repeats the instruction.
                 if self._discarding is None or self._discarding.done():
-                    self._discarding = self._spawn(self._discard_sandbox())
+                    self._discarding = self._spawn(self._provisioner.discard_sandbox())
             case instructions.CloseSandbox():
                 self._stop_background_work()
-                self._spawn(self._close())
+                self._spawn(self._provisioner.close(after=(self._discarding, self._opening)))
             case instructions.SignalContainer():
                 name = self._runner.name(instruction.container, instruction.run)
                 self._spawn(self._stop_container(self._context.runtime.signal(name, instruction.number)))
@@ -466,24 +403,12 @@ class PodWorker(MessageActor[Message]):
             case _ as never:
                 assert_never(never)
 
-    async def _open(self) -> None:
-        if self._devices is None or await self._devices.prepare():
-            await self._sandbox.open(self.network)
-
-    async def _discard_sandbox(self) -> None:
-        await self._volumes.stop_updates()
-        await self._sandbox.close()
-        rejection = await self.network.move_to_pod_network()
-        if rejection is None:
-            await self._tokens.rewrite()
-        await self.tell(rejection or events.SandboxDiscarded())
-
     async def _start_container(self, instruction: instructions.StartContainer) -> None:
         await self.network.wait_for_own_name(self._status.send_now)
         name = instruction.container
         if any(each.plan.name == name for each in self.state.ephemeral_containers):
             try:
-                await asyncio.to_thread(self._directory.make, self._pod)
+                await asyncio.to_thread(self.directory.make, self._pod)
                 await self._volumes.provide_for_added_container(name, self.retry_blocked_starts)
             except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
                 await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
@@ -510,27 +435,6 @@ class PodWorker(MessageActor[Message]):
         if not self.mailbox.closed:
             self._spawn(self.tell(event))
 
-    def _volume_failed(self, why: str) -> None:
-        """Reports a volume that is not ready. No retry is needed, because the sandbox keeps waiting."""
-        if not self.mailbox.closed:
-            self._spawn(self.tell(events.SandboxFailed(why, waits_for_volume=True)))
-
-    async def _close(self) -> None:
-        """Removes the sandbox, and releases the pod's volumes, tokens, addresses, images and devices."""
-        self.network.mark_closing()
-        # This only stops the updates of the volumes' files. `release` unmounts them, below.
-        await self._volumes.close()
-        for task in filter(None, (self._discarding, self._opening)):
-            await asyncio.wait([task])
-        await self._sandbox.close()
-        await self._volumes.release()
-        self._tokens.remove()
-        self.network.release()
-        self._images.release()
-        if self._devices is not None:
-            await self._devices.release()
-        await self.tell(events.SandboxClosed())
-
     async def _stop_container(self, request: Coroutine[Any, Any, None]) -> None:
         with OPERATIONS.runtime("stop_container"):
             await self._ignore_failure(request)
@@ -549,13 +453,13 @@ class PodWorker(MessageActor[Message]):
         # Until then the pod stays in the API as Terminating, which keeps its claims from being deleted.
         await self._volumes.wait_until_unpublished()
         self._finished = True
-        self._tokens.remove()
+        self._provisioner.tokens.remove()
         # The layers are in the pod's directory. Two threads that remove one tree may each leave a part of it.
         if self._layer_deletions:
             await asyncio.wait(self._layer_deletions)
         await self._context.keep_logs(self._pod, self.pod_report().status)
         async with self._runner.linking_log:
-            await asyncio.to_thread(self._directory.remove)
+            await asyncio.to_thread(self.directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
         # This makes the agent forget the pod and its worker.
