@@ -71,10 +71,7 @@ def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):
         wall.cmd("--add-port=4789/udp", "--add-port=5001/tcp")
         wall.cmd("--zone=trusted", "--add-source=10.88.0.0/16")
         hosts.master("--pod-cidr=10.200.0.0/16,fd01::/56", "--service-cidr=10.96.0.0/16,fd02::/112")
-        # A mount at /etc would cover the resolv.conf of pods without an image.
-        hosts.agent(
-            "a", through=(*wall.through, "unshare", "-m", "sh", "-ec", 'umount -l /etc; exec "$@"', "-")
-        )
+        hosts.agent("a", through=wall.through)
         hosts.agent("b")
         hosts.until_reasons("Mixed", "Mixed")
         assert wall.cmd("--zone=trusted", "--list-sources") == "10.88.0.0/16\n"

@@ -159,13 +159,21 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     devices = node_devices() if security["privileged"] else security["devices"]
     for path in devices:
         bind_device(root, path, path)
-    if not _is_overlay(node, config):
-        # Without an overlay, each file of the pod's layer is bind-mounted like a subPath of a volume, with
-        # the layer's directory as that volume.
-        volumes += [
-            MountSpec(pod_layer + path, path, read_only=False, volume=pod_layer) for path in pod.files
-        ]
+    for path in _files_missing_from_root(node, pod, config):
+        # It is bind-mounted like a subPath of a volume, with the layer's directory as that volume.
+        volumes.append(MountSpec(pod_layer + path, path, read_only=False, volume=pod_layer))
     return volumes
+
+
+def _files_missing_from_root(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> list[str]:
+    """Returns the files of the pod's layer that a root without an image does not show."""
+    if not _is_overlay(node, config):
+        return pod.files
+    if _has_own_layers(config):
+        return []
+    # The host's mounts cover the overlay. Systems with an immutable root have one at /etc.
+    covered = tuple(f"{path}/" for path in node.host_mounts)
+    return [path for path in pod.files if path.startswith(covered)]
 
 
 def mount_cgroups(node: NodeRootfs, config: ProcessConfig) -> None:
