@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 _FIRST_TIER = ("tests/unit/", "tests/simulation/", "tests/contract/")
-# Files in these folders take minutes each. They start first, so that the run does not end by waiting for one.
-_SLOW_FOLDERS = (
+# The files at these paths take minutes each. They start first, so that the run does not end by waiting for one.
+_SLOW_PATHS = (
+    "tests/integration/test_systems.py",
     "tests/integration/fleet/",
     "tests/released/",
     "tests/chaos/",
@@ -47,10 +48,10 @@ def batches_of(files: list[str], marks: Mapping[str, str]) -> list[Batch]:
 
 
 def queue_order(batches: list[Batch]) -> list[Batch]:
-    """Puts the slow folders at the front of the queue, and the first tier at the back. `pacing.py` takes from both ends."""
+    """Puts the slow files at the front of the queue, and the first tier at the back. `pacing.py` takes from both ends."""
 
     def rank(batch: Batch) -> tuple[bool, int]:
-        ranks = (number for number, folder in enumerate(_SLOW_FOLDERS) if batch[0].startswith(folder))
-        return in_first_tier(batch[0]), next(ranks, len(_SLOW_FOLDERS))
+        ranks = (number for number, path in enumerate(_SLOW_PATHS) if batch[0].startswith(path))
+        return in_first_tier(batch[0]), next(ranks, len(_SLOW_PATHS))
 
     return sorted(batches, key=rank)
