@@ -205,9 +205,9 @@ def _left_behind(site: Site, name: str) -> set[str]:
 
 def uninstalls(site: Site) -> str:
     """orchestra uninstall"""
-    site.type(site.second, "orchestra uninstall --yes")
+    site.type(site.second, "orchestra uninstall --yes --timeout 15m")
     site.first.run("orchestra delete node two")
-    said = site.type(site.first, "orchestra uninstall --yes")
+    said = site.type(site.first, "orchestra uninstall --yes --timeout 15m")
     kept = re.search(r"the claim shop/\S+ stays in (\S+)", said)
     expect(kept, said)
     site.first.run(f"test -s {kept[1]}/PG_VERSION && rm -r /var/lib/orchestra-agent")

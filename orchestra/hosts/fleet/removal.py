@@ -167,6 +167,8 @@ async def uninstall(
     # A context that stays behind is no reason to keep the host installed.
     contexts = await shell.run(_REMOVE_CONTEXTS, ACCOUNTS_FILE, releases.PROGRAM, check=False)
     remote.show_note(contexts.err)
+    if contexts.code:
+        remote.show_note("warning: ~/.orchestra and ~/.kube/config of its users may still name this cluster")
     folders = []
     kept: Sequence[KeptVolume] = ()
     for role in reversed(remote.installed.roles):

@@ -2,11 +2,14 @@
 
 import asyncio
 import hashlib
+import io
 import os
 
 import pytest
 
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
+from orchestra.hosts.fleet.operation import FleetOperation
+from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.process import OUTPUT_BYTES_MAX
 from orchestra.hosts.fleet.ssh.shell import TIMED_OUT, CommandFailed, ScriptResult, SshPool, Unreachable
 from tests.integration.fleet.machine_files import make_key
@@ -45,6 +48,15 @@ async def test_a_login_changes_nothing_for_a_script(machines, ssh, login_shell):
     for root, user in ((True, "root"), (False, "pi")):
         result = await ssh.shell(PI1).run(script, AWKWARD, "", stdin=b"in", root=root, check=False)
         assert result == ScriptResult(255, f"{user}\n0022\n/usr/sbin/reboot\n{AWKWARD}||", "in")
+
+
+@pytest.mark.parametrize(("timeout", "limit"), [(900, "901"), (1, "121")])
+async def test_a_longer_timeout_of_the_command_applies_to_every_script(timeout, limit):
+    async with SshPool() as pool:
+        hosts = [InventoryHost("a", is_local=True)]
+        (remote,) = FleetOperation(hosts, pool, FleetProgress(io.StringIO()), timeout).remotes
+        parent = await remote.shell.run("cat /proc/$PPID/cmdline")
+    assert parent.out.split("\0")[:2] == ["timeout", limit]
 
 
 async def test_scripts_share_a_connection_through_a_jump_host(machines, ssh):

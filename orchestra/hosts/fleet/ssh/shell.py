@@ -193,6 +193,8 @@ class RemoteShell:
         self, host: InventoryHost, connection: _Connection | _LocalConnection, passwords: SudoPasswords | None
     ) -> None:
         self.host = host
+        # The time limit of a script that is given none.
+        self.default_seconds = 120.0
         self._connection = connection
         self._passwords = passwords
         # The sudo password that this host has accepted, if it needs one.
@@ -214,7 +216,7 @@ class RemoteShell:
         *args: str,
         stdin: bytes | Path = b"",
         root: bool = True,
-        seconds: float = 120.0,
+        seconds: float | None = None,
         check: bool = True,
     ) -> ScriptResult:
         """Runs `sh -c script` on the host, with `args` as $1 and so on. It never retries the script.
@@ -225,6 +227,7 @@ class RemoteShell:
 
         Raises: Unreachable; CommandFailed, with `check`.
         """
+        seconds = self.default_seconds if seconds is None else seconds
         line = script_line(script, args, seconds)
         async with self._sessions:
             with _open_input(stdin) as source:
