@@ -22,6 +22,8 @@ class Machines:
 
 
 class Shell:
+    default_seconds = 120.0
+
     def __init__(self, machines, host):
         self.machines = machines
         self.host = host
