@@ -29,9 +29,9 @@ class FleetOperation:
         self, hosts: Sequence[InventoryHost], ssh: SshPool, progress: FleetProgress, timeout_seconds: float
     ) -> None:
         self.remotes = [RemoteHost(host, ssh.shell(host), progress, timeout_seconds) for host in hosts]
-        for shell in (each.shell for each in self.remotes):
+        for remote in self.remotes:
             # A short timeout is meant for waits, and must not interrupt a script that changes files.
-            shell.default_seconds = max(shell.default_seconds, timeout_seconds)
+            remote.shell.default_seconds = max(remote.shell.default_seconds, timeout_seconds)
         self.print_line = progress.print_line
         # The cluster's API, reached through these hosts. It shares the list `self.remotes`, not a copy, so it
         # no longer uses a host that a command has removed from that list.

@@ -168,7 +168,10 @@ async def uninstall(
     contexts = await shell.run(_REMOVE_CONTEXTS, ACCOUNTS_FILE, releases.PROGRAM, check=False)
     remote.show_note(contexts.err)
     if contexts.code:
-        remote.show_note("warning: ~/.orchestra and ~/.kube/config of its users may still name this cluster")
+        remote.show_note(
+            "warning: its users may still have contexts for this cluster: "
+            "remove them from ~/.orchestra/config.yaml and ~/.kube/config"
+        )
     folders = []
     kept: Sequence[KeptVolume] = ()
     for role in reversed(remote.installed.roles):
