@@ -186,16 +186,16 @@ def _debian_root() -> None:
     make_once(root.name, [source], unpack)
 
 
-def _firewalld_files() -> None:
-    """Unpacks firewalld, and what the machine lacks for it. Tests mount the folder over the machine's files."""
-    source = EXTERNAL_TOOLS / "firewalld-packages.txt"
-    root = TOOLS / "firewalld-files"
+def _daemon_files(daemon: str) -> None:
+    """Unpacks a daemon, and what the machine lacks for it. Installing it would change the machine's firewall."""
+    source = EXTERNAL_TOOLS / f"{daemon}-packages.txt"
+    root = TOOLS / f"{daemon}-files"
     wanted = re.findall(r"^[a-z]\S*", source.read_text(), re.MULTILINE)
 
     def unpack() -> None:
         if not shutil.which("apt-get"):
-            raise NotInstalled("the tests run Debian's firewalld, and apt-get is missing")
-        say(f"unpacking Debian's firewalld into {root} (once)")
+            raise NotInstalled(f"the tests run Debian's {daemon}, and apt-get is missing")
+        say(f"unpacking Debian's {daemon} into {root} (once)")
         if os.geteuid() == 0:
             run(*APT, "update")
         plan = run(*APT, "--simulate", "install", "--no-install-recommends", *wanted)
@@ -230,7 +230,8 @@ def main() -> int:
         "keycloak": keycloak.install,
         "page-tools": partial(_from_npm, "page-tools", PAGE_TOOLS),
         "debian-root": _debian_root,
-        "firewalld-files": _firewalld_files,
+        "firewalld-files": partial(_daemon_files, "firewalld"),
+        "docker-files": partial(_daemon_files, "docker"),
         **{name: partial(haproxies.install, name) for name in haproxies.SUITES},
     }
     steps += [step for name, step in other_steps.items() if name in names]

@@ -197,6 +197,7 @@ NAMES = [
     "page-tools",
     "debian-root",
     "firewalld-files",
+    "docker-files",
     "haproxy-bundled",
     "haproxy-newest",
     "kopf",
