@@ -9,6 +9,7 @@ from typing import Final, Literal, NamedTuple
 
 from orchestra.compose.conversion import containers_of
 from orchestra.objects.pods import readiness
+from orchestra.objects.pods.lifecycle import states
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 
@@ -16,8 +17,6 @@ from orchestra.pb import core
 ONE_OFF_LABEL: Final = "orchestra.dev/compose-one-off"
 # The ordinals that a StatefulSet and an indexed Job give their pods.
 _ORDINAL_LABELS: Final = ("apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index")
-
-State = Literal["created", "running", "restarting", "removing", "exited"]
 
 
 class ServiceContainer(NamedTuple):
@@ -49,8 +48,7 @@ class ServiceContainer(NamedTuple):
     @property
     def last_exit(self) -> core.ContainerStateTerminated | None:
         """How the container's last finished run has ended, or None if no run has."""
-        states = (self.status.state, self.status.lastState)
-        return next((state.terminated for state in states if state.HasField("terminated")), None)
+        return states.last_exit_of(self.status)
 
     @property
     def exit_count(self) -> int:
@@ -58,22 +56,8 @@ class ServiceContainer(NamedTuple):
         return self.status.restartCount + (0 if self.is_running or self.last_exit is None else 1)
 
     @property
-    def state(self) -> State:
-        if self.pod.status.phase in FINISHED:
-            return "exited"
-        if self.pod.metadata.HasField("deletionTimestamp"):
-            return "removing"
-        if self.is_running:
-            return "running"
-        last_exit = self.last_exit
-        if last_exit is None:
-            return "created"
-        policy = self.spec.restartPolicy or self.pod.spec.restartPolicy
-        if self.spec in self.pod.spec.initContainers and not self.spec.restartPolicy and policy == "Always":
-            # An init container runs to completion, even in a pod that restarts its other containers.
-            policy = "OnFailure"
-        is_restarted = policy == "Always" or (policy == "OnFailure" and last_exit.exitCode != 0)
-        return "restarting" if is_restarted else "exited"
+    def state(self) -> states.State:
+        return states.state_of(self.pod, self.spec)
 
     @property
     def health(self) -> Literal["", "starting", "healthy", "unhealthy"]:

@@ -1,0 +1,1 @@
+"""Containers that are stopped, paused and started again within their pod, as under Docker."""
