@@ -104,6 +104,7 @@ MOVED = {
     "orchestra.cli.building_flags": "orchestra.cli.images.building_flags",
     "orchestra.cli.changes": "orchestra.cli.resources.changes",
     "orchestra.cli.cluster_checks": "orchestra.cli.verbs.doctor_cluster",
+    "orchestra.cli.compose.containers": "orchestra.compose.containers",
     "orchestra.cli.config_sources": "orchestra.cli.resources.config_sources",
     "orchestra.cli.draining": "orchestra.client.waiting.draining",
     "orchestra.cli.etcd_flags": "orchestra.cli.daemons.etcd_flags",

@@ -7,13 +7,13 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.compose import workloads
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.compose.facts import read_existing
 from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
 from orchestra.cli.compose.startup import Expectations, dependencies_of
 from orchestra.cli.compose.waiting import wait_for_services
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import DownPlan, plan_down
 from orchestra.compose.project import Project
 from orchestra.objects.kinds import POD, ApiObject, kind_of

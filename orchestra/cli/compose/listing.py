@@ -10,11 +10,11 @@ from typing import Final, TypedDict
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.compose.projects import WORKLOAD_KINDS, Workload, find_project
 from orchestra.cli.compose.workloads import is_stopped
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, SERVICE_LABEL, containers_of
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports

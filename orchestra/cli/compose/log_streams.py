@@ -13,12 +13,12 @@ from typing import Final, NamedTuple
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import ApiError, BadRequest, NotFound
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.cli.compose.workloads import is_finished, wanted_pods
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.client.waiting.watches import watch_objects_until
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.objects.kinds import POD
 from orchestra.objects.times import parse_rfc3339, time_from_ns
 from orchestra.pb import core

@@ -6,11 +6,11 @@ from datetime import datetime
 
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.containers import ServiceContainer
 from orchestra.cli.compose.log_streams import ContainerLog, LogFollower, LogPrinter, LogRange
 from orchestra.cli.compose.projects import find_project
 from orchestra.cli.flags import parse_duration
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ServiceContainer
 
 
 async def run_logs(session: Session) -> int:

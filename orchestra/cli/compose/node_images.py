@@ -15,9 +15,9 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, OrchestraError, Unavailable
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.cli.local.progress import ProgressPrinter
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, Target, label_value
 from orchestra.compose.conversion.labels import hashed_name
 from orchestra.images.oci.references import parse_reference

@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, Reported, UsageError
 from orchestra.cli.compose import workloads
-from orchestra.cli.compose.containers import ONE_OFF_LABEL, list_containers
 from orchestra.cli.compose.deploying import Update, UpdateOptions, apply_object, prepare
 from orchestra.cli.compose.exec import variables_of, wants_terminal
 from orchestra.cli.compose.projects import (
@@ -33,6 +32,7 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.pods.attaching import attach_when_running
 from orchestra.cli.pods.terminal import stdin_descriptor
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ONE_OFF_LABEL, list_containers
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.compose.conversion.containers import literal
 from orchestra.objects.kinds import POD

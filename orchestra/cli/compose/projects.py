@@ -14,9 +14,9 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from orchestra.base.errors import OrchestraError, Reported
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, containers_of, label_value, namespace_of
 from orchestra.compose.loading import DiskReader, load_project
 from orchestra.compose.project import ComposeError, Project

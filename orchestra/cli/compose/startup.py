@@ -9,9 +9,9 @@ import math
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.cli.compose.containers import ServiceContainer, list_containers
 from orchestra.cli.compose.projects import Workload, services_of
 from orchestra.cli.compose.workloads import is_finished, wanted_pods
+from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports

@@ -9,7 +9,6 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import UsageError
 from orchestra.cli.compose.addresses import address_lines
-from orchestra.cli.compose.containers import ServiceContainer
 from orchestra.cli.compose.deploying import Change, Update, UpdateOptions, prepare
 from orchestra.cli.compose.images import ImagePolicy
 from orchestra.cli.compose.lifecycle import grace_seconds_of, stop_services
@@ -28,6 +27,7 @@ from orchestra.cli.local.on_demand import ensure_cluster
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.printing.names import object_name
 from orchestra.cli.session import Session
+from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.project import Project
 from orchestra.pb import storage
 

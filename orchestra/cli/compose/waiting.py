@@ -12,7 +12,6 @@ from typing import Final
 
 from orchestra.base.errors import ApiError, NotFound, Reported
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.containers import ServiceContainer
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.cli.compose.startup import (
     STARTING,
@@ -25,6 +24,7 @@ from orchestra.cli.compose.startup import (
     observe_ports,
 )
 from orchestra.cli.local.progress import ProgressPrinter
+from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.objects.kinds import EVENT, POD, SERVICE
 from orchestra.objects.pods import readiness, start_order

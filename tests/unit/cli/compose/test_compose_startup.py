@@ -2,12 +2,12 @@
 
 import pytest
 
-from orchestra.cli.compose.containers import list_containers
 from orchestra.cli.compose.facts import Machine, is_on_machine
 from orchestra.cli.compose.node_images import reference_for_digest
 from orchestra.cli.compose.projects import Workload
 from orchestra.cli.compose.startup import Expectations, StartupTracker, observe
 from orchestra.cli.printing.published_ports import port_lines
+from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion import Target, convert
 from orchestra.compose.loading import MemoryReader, load_project
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
