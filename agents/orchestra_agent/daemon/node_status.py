@@ -83,6 +83,7 @@ class NodeStatus:
             # The master may ask for the pages of the kubelet's API.
             serves_kubelet_api=True,
             keeps_logs=True,
+            forgets_addresses=True,
             injects_faults=True,
             copies_host_folders=True,
             kubelet_port=self._kubelet_port(),

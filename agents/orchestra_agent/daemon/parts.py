@@ -172,6 +172,7 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
+        self.network.pods.leader = lambda: self.session.stub
         self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
         self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))
         self.traffic_probes = OnDemand(

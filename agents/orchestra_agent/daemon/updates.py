@@ -349,6 +349,8 @@ class UpdateHandler:
         if removed:
             if worker is not None:
                 self._context.volumes.mark_pod_unlisted(uid)
+                # Controllers do not wait for a pod without a grace period, so its successor may come next.
+                worker.network.mark_closing()
                 await self._registry.tell(worker, events.PodDeleted(_ORPHAN_GRACE_NS, skip_drain=True))
             return
         if self._initial is not None:

@@ -212,6 +212,16 @@ class AgentsService:
 
         return await answer_report(self._hub, request)
 
+    async def HandOverAddresses(
+        self, request: agent.AddressHandover, context: Context
+    ) -> agent.AddressHandoverVerdict | bytes:
+        """Tells a node whether a new pod may take over the addresses of the pod that it replaces."""
+        if self._hub is None:
+            return await self._forward("HandOverAddresses", request, context)
+        from orchestra.control.agents.address_handover import hand_over
+
+        return agent.AddressHandoverVerdict(refusal=await hand_over(self._hub, request))
+
     async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
         """Records that a node's agent has died while its pods still run.
 

@@ -157,6 +157,7 @@ class AgentHub:
         )
         self._recorder = recorder
         self._feed = ObjectFeed(informers, self._sessions, self.rounds, self._drain_notifier)
+        self.policies = self._feed.policies
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
         self.vpn = VpnFeed(self._sessions, self._feed.policies.set_vpn)

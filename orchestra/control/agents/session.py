@@ -66,6 +66,7 @@ class AgentSession:
         self.follows_pace = register.follows_pace
         self.copies_host_folders = register.copies_host_folders
         self.injects_faults = register.injects_faults
+        self.forgets_addresses = register.forgets_addresses
         # Being a witness of long leases, and whether the last Welcome has said that the node is one.
         self.can_witness = register.can_witness
         self.is_witness = False

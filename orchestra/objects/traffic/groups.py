@@ -5,7 +5,7 @@ A node *has* a group while it enforces a policy that refers to the group. The ca
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -232,6 +232,16 @@ class GroupTracker:
     def owner_of(self, address: str) -> TrafficEndpoint | None:
         """Returns the endpoint that owns an IP address, or None. If several pods list it, the newest does."""
         return address_owner(self._claimants.get(address, {}).values())
+
+    def nodes_granting_more(
+        self, old: TrafficEndpoint, new: TrafficEndpoint, addresses: Iterable[str]
+    ) -> set[str]:
+        """Returns the nodes of the groups that lose a member if `new` gets these addresses from `old`."""
+        nodes: set[str] = set()
+        for address in addresses:
+            for group, _ in self._memberships(address, old).keys() - self._memberships(address, new).keys():
+                nodes.update(group.nodes)
+        return nodes
 
     def _memberships(
         self, address: str, endpoint: TrafficEndpoint | None

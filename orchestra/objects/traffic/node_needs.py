@@ -76,6 +76,10 @@ class NodePolicyTracker:
         """Returns the pod, or the node's proxy or DNS server, that owns an IP address."""
         return self._groups.owner_of(address)
 
+    def nodes_granting_more(self, old: core.Pod, new: core.Pod, addresses: Iterable[str]) -> set[str]:
+        """Returns the nodes whose policies allow more to `old` than to `new` at these addresses."""
+        return self._groups.nodes_granting_more(pod_endpoint(old), pod_endpoint(new), addresses)
+
     def updates_for(self, node: str) -> list[PolicyUpdate]:
         """Returns the updates for all of a node's groups, and then for all of its policies.
 

@@ -16,15 +16,26 @@ pod may get it, though only after all addresses that have been free for longer.
 from collections.abc import Collection, Sequence
 from ipaddress import ip_address
 from math import inf
-from typing import Final
+from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.network.address_reuse import REUSE_DELAY_SECONDS
+from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 
-# A freed address is not reused for this long, which gives other nodes time to learn that its pod has ended.
-# Until then, their NetworkPolicy rules would mistake a new pod for the old pod. `allocate` does not enforce
-# this delay: the code that connects the new pod to the network waits until `reusable_at`.
-_REUSE_DELAY_SECONDS: Final = 2.0
+
+class ComposePod(NamedTuple):
+    # NAMESPACE/SERVICE.
+    service: str
+    # The result of `network_identity`.
+    identity: core.Pod
+
+
+class Succession(NamedTuple):
+    """The `network_identity` of two pods that have the same address one after the other."""
+
+    predecessor: core.Pod
+    successor: core.Pod
 
 
 class NoFreeAddress(OrchestraError):
@@ -52,17 +63,16 @@ class AddressPool:
         self._last_number = 0
         # When each primary address, as an integer, was last freed: the `now` of `release`.
         self._freed_at: dict[int, float] = {}
-        # The Compose service of each pod that belongs to one, by the pod's UID.
-        self._services: dict[str, str] = {}
-        # For each freed primary address, the Compose service of its last pod, or "". An address that is in
-        # use has no entry.
-        self._freed_by: dict[int, str] = {}
-        # The UIDs of the pods whose containers have ended, and whose addresses are about to be freed.
+        # The pods that belong to a Compose service, by UID.
+        self._compose_pods: dict[str, ComposePod] = {}
+        # The last pod of each free primary address, if it belonged to a Compose service.
+        self._freed_by: dict[int, ComposePod] = {}
+        # The UIDs of the pods whose addresses are about to be freed.
         self._closing: set[str] = set()
 
-    def set_compose_service(self, uid: str, service: str) -> None:
-        """Records a pod's Compose service, as NAMESPACE/NAME. `release` forgets it."""
-        self._services[uid] = service
+    def set_compose_pod(self, uid: str, pod: ComposePod) -> None:
+        """Records that a pod belongs to a Compose service. `release` forgets it."""
+        self._compose_pods[uid] = pod
 
     def reserve(self, uid: str, addresses: Sequence[str]) -> None:
         """Reserves the addresses that a pod had before the agent restarted, unless another pod has them."""
@@ -103,23 +113,43 @@ class AddressPool:
 
     def _address_of_predecessor(self, uid: str) -> int:
         """Returns the free address that the pod's Compose service had most recently, or 0."""
-        service = self._services.get(uid)
-        if service is None:
+        pod = self._compose_pods.get(uid)
+        if pod is None:
             return 0
-        addresses = [address for address, owner in self._freed_by.items() if owner == service]
+        addresses = [address for address, owner in self._freed_by.items() if owner.service == pod.service]
         return max(addresses, key=self._freed_at.__getitem__, default=0)
 
+    def succession(self, uid: str) -> Succession | None:
+        """Returns the two pods' identities if `allocate` would now give a pod its predecessor's address."""
+        address = self._address_of_predecessor(uid)
+        if uid in self._by_uid or not address:
+            return None
+        return Succession(self._freed_by[address].identity, self._compose_pods[uid].identity)
+
+    def approve_handover(self, uid: str) -> None:
+        """Lets a pod use the address that it has got from its predecessor without the usual delay."""
+        self._freed_at.pop(self._by_uid[uid], None)
+
+    def refuse_handover(self, uid: str, layout: NetworkLayout, now: float) -> tuple[str, ...]:
+        """Takes the predecessor's address away from a pod, and returns others. Raises: NoFreeAddress."""
+        self._freed_at[self._by_uid.pop(uid)] = now
+        pod = self._compose_pods.pop(uid)
+        try:
+            return self.allocate(uid, layout)
+        finally:
+            self._compose_pods[uid] = pod
+
     def mark_closing(self, uid: str) -> None:
-        """Notes that a pod's containers have ended. Its successor may arrive before `release` is called."""
+        """Notes that a pod is about to end. Its successor may arrive before `release` is called."""
         if uid in self._by_uid:
             self._closing.add(uid)
 
     def has_closing_predecessor(self, uid: str) -> bool:
         """Whether a pod has no address yet, and another pod of its Compose service is about to free one."""
-        service = self._services.get(uid)
-        if service is None or uid in self._by_uid:
+        pods = self._compose_pods
+        if uid not in pods or uid in self._by_uid:
             return False
-        return any(self._services.get(each) == service for each in self._closing)
+        return any(pods[each].service == pods[uid].service for each in self._closing if each in pods)
 
     def free_numbers(self, layout: NetworkLayout) -> list[int]:
         """Returns the pod numbers that are not in use."""
@@ -129,18 +159,22 @@ class AddressPool:
 
     def release(self, uid: str, now: float) -> None:
         """Frees the addresses of a pod that has ended. `now` is a monotonic time in seconds."""
-        service = self._services.pop(uid, "")
+        pod = self._compose_pods.pop(uid, None)
         self._closing.discard(uid)
         if address := self._by_uid.pop(uid, 0):
             self._freed_at[address] = now
-            self._freed_by[address] = service
+            if pod is not None:
+                self._freed_by[address] = pod
 
     def reusable_at(self, address: str) -> float:
-        """Returns the monotonic time, in seconds, from which a new pod may use a primary address."""
-        return self._freed_at.get(int(ip_address(address)), -inf) + _REUSE_DELAY_SECONDS
+        """Returns the monotonic time, in seconds, from which a new pod may use a primary address.
+
+        `allocate` does not enforce it: the code that connects the pod to the network waits until then.
+        """
+        return self._freed_at.get(int(ip_address(address)), -inf) + REUSE_DELAY_SECONDS
 
     def keep_only(self, uids: Collection[str]) -> None:
         """Frees the addresses of all pods except those with these UIDs."""
         self._by_uid = {uid: address for uid, address in self._by_uid.items() if uid in uids}
-        self._services = {uid: service for uid, service in self._services.items() if uid in uids}
+        self._compose_pods = {uid: pod for uid, pod in self._compose_pods.items() if uid in uids}
         self._closing.intersection_update(uids)

@@ -144,6 +144,17 @@ def delete_stale_flows(endpoints: Mapping[NatFrontend, Collection[Address]]) -> 
                     delete(deleting, flow)
 
 
+@netns.in_pod_network
+def delete_flows_of(addresses: Collection[str]) -> None:
+    """Deletes the entries that have one of these addresses at either end."""
+    with Netlink(NETFILTER) as listing, Netlink(NETFILTER) as deleting:
+        for ip in map(ip_address, addresses):
+            entries = (each for each in dump_entries(listing, family_of(ip)) if ip.packed in each)
+            for flow in map(decode_entry, entries):
+                if ip in (ip_address(flow.client.host), ip_address(flow.reply_source.host)):
+                    delete(deleting, flow)
+
+
 def _is_stale(flow: ConntrackEntry, endpoints: Mapping[NatFrontend, Collection[Address]]) -> bool:
     ip = ip_address(flow.original_destination.host)
     frontend = NatFrontend(ip, socket.IPPROTO_UDP, flow.original_destination.port)

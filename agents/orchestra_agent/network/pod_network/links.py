@@ -16,11 +16,13 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network import devices
-from orchestra_agent.network.addressing.ipam import AddressPool, pod_number_of
+from orchestra_agent.network.addressing.ipam import AddressPool, Succession, pod_number_of
 from orchestra_agent.network.addressing.layout import HOST_NAMESPACE_NUMBER, NetworkLayout
 from orchestra_agent.network.kernel import netns
+from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.pod_network.loopback_programs import LoopbackExemptions
 from orchestra_agent.network.policies.gate import PolicyGate
@@ -39,6 +41,7 @@ from orchestra_agent.node.address import is_assigned
 from orchestra_agent.runtime.contract import RuntimeFailure
 
 if TYPE_CHECKING:
+    from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
     from orchestra_agent.network.pod_network.host_namespace import HostNamespace
     from orchestra_agent.network.services.own_names import OwnNames
 
@@ -72,6 +75,8 @@ class PodLinks:
         self.rules = KernelServices(self._catalog)
         self.exposure = self._catalog.exposure
         self.pool = AddressPool()
+        # Returns the connection to the leader, or None without a session. The agent sets it.
+        self.leader: Callable[[], AgentsAsyncStub | None] = lambda: None
         self.policies = PolicyGate()
         self.loopback = LoopbackExemptions(self.rules)
         # None while the node has no pod network. New pods then run in the node's network namespace.
@@ -125,7 +130,39 @@ class PodLinks:
         deadline = time.monotonic() + _PREDECESSOR_SECONDS
         while self.pool.has_closing_predecessor(uid) and time.monotonic() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_PREDECESSOR_POLL_SECONDS)
-        return self.pool.allocate(uid, layout)
+        succession = self.pool.succession(uid)
+        addresses = self.pool.allocate(uid, layout)
+        if succession is None:
+            return addresses
+        if refusal := await self._hand_over(layout.node, addresses, succession):
+            log.warning("a pod does not get its predecessor's address", address=addresses[0], why=refusal)
+            return self.pool.refuse_handover(uid, layout, time.monotonic())
+        self.pool.approve_handover(uid)
+        return addresses
+
+    async def _hand_over(self, node: str, addresses: Sequence[str], succession: Succession) -> str:
+        """Returns "" once no node allows the addresses more than the successor may do, or else a reason."""
+        predecessor, successor = succession
+        if predecessor == successor:
+            return ""
+        from orchestra_agent.network.pod_network.handover import request_handover
+
+        request = wire.AddressHandover(
+            node=node, addresses=addresses, predecessor=predecessor, successor=successor
+        )
+        refusal = await request_handover(self.leader, request)
+        # The leader considers the pods only as peers. This node's policies may also select them differently.
+        if not refusal and self.policies.selects_differently(predecessor, successor):
+            try:
+                await self.forget_addresses(addresses)
+            except OSError as error:
+                return str(error)
+        return refusal
+
+    async def forget_addresses(self, addresses: Collection[str]) -> None:
+        """Brings the packet filters up to date, and drops the addresses' connections. Raises: OSError."""
+        await self.policies.sync()
+        await asyncio.to_thread(conntrack.delete_flows_of, addresses)
 
     async def connect(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
         """Creates a pod's link, and configures its addresses. `address` is the pod's primary address.

@@ -157,6 +157,9 @@ class Enforcer(Actor):
         if was_selected:
             self._schedule_update(may_narrow=False)
 
+    def selects_differently(self, one: core.Pod, other: core.Pod) -> bool:
+        return self._catalog.policies_of(one) != self._catalog.policies_of(other)
+
     def _schedule_update(self, *, may_narrow: bool = True) -> None:
         """Schedules a `sync`.
 

@@ -122,6 +122,17 @@ class PolicyGate:
         """Whether a policy selects a pod."""
         return self.enforcer.actor is not None and self.enforcer.actor.pods.selected(uid) is not None
 
+    def selects_differently(self, one: core.Pod, other: core.Pod) -> bool:
+        """Whether different policies may apply to two pods."""
+        return self.enforcer.actor is not None and self.enforcer.actor.selects_differently(one, other)
+
+    async def sync(self) -> None:
+        """Puts all updates so far into effect. Raises: OSError."""
+        if self.enforcer.actor is not None:
+            await self.enforcer.actor.sync()
+            if self.error:
+                raise OSError(self.error)
+
     async def enforce(self, uid: str, *, was_selected: bool) -> None:
         """Returns once a pod's policies are in force. Raises: OSError, with the reason.
 

@@ -23,12 +23,13 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.linux.netlink import SOCK_DIAG, Netlink
 from orchestra.objects.copying import copy_of
+from orchestra.objects.network.address_reuse import network_identity
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS, why_own_network
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.start_order import DEPENDS_ON, SERVICE_LABEL
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
-from orchestra_agent.network.addressing.ipam import NoFreeAddress, pod_number_of
+from orchestra_agent.network.addressing.ipam import ComposePod, NoFreeAddress, pod_number_of
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
@@ -91,9 +92,9 @@ class NetworkAttachment:
         self._reserved_ports: Ports = {}
         # Whether the pod shares the node's network although a pod network exists; see `choose_network`.
         self._stays_on_node_network = False
+        self._is_released = state.stage is Stage.CLOSED
         pool = self._pod_network.pool
-        if service := pod.metadata.labels.get(SERVICE_LABEL):
-            pool.set_compose_service(self._uid, f"{pod.metadata.namespace}/{service}")
+        self._register_compose_service(pod)
         if state.stage is Stage.CLOSED:
             # If a reboot has ended the pod, the agent reserved its address at startup. The pod has no sandbox
             # to close, so `release` is never called for it.
@@ -111,6 +112,14 @@ class NetworkAttachment:
         """Applies a new version of the manifest, whose annotations may open or close its hostPorts."""
         if self._uid in self._pod_network.exposure.host_ports:
             self._pod_network.exposure.set_pod(pod)
+        if not self._is_released:
+            self._register_compose_service(pod)
+
+    def _register_compose_service(self, pod: core.Pod) -> None:
+        meta = pod.metadata
+        if service := meta.labels.get(SERVICE_LABEL):
+            compose_pod = ComposePod(f"{meta.namespace}/{service}", network_identity(pod))
+            self._pod_network.pool.set_compose_pod(self._uid, compose_pod)
 
     def _register_address(self) -> None:
         self._policies.set_pod_address(self._uid, self.addresses[0] if self.has_own_namespace else "")
@@ -431,5 +440,6 @@ class NetworkAttachment:
         """Frees the pod's addresses and ports, after its processes have ended."""
         release_ports(self._reserved_ports, self._context.ports)
         self._reserved_ports = {}
+        self._is_released = True
         self._pod_network.docker_pods.pop(self.addresses[0], None)
         self._pod_network.release(self._uid)

@@ -64,6 +64,9 @@ class UsageReporter:
             report = wire.UsageReport(id=request.id)
             if request.actors:
                 report.actors.CopyFrom(actors_report(f"node/{parts.context.settings.name}", self._actors()))
+            elif request.forget_addresses:
+                if not await self._forget_addresses(request.forget_addresses):
+                    return
             elif request.sockets_of:
                 from orchestra_agent.server.monitoring.listening_sockets import sockets_of
 
@@ -101,3 +104,11 @@ class UsageReporter:
             await stub.PushUsage(report, timeout=_PUSH_TIMEOUT_S)
         except (RuntimeFailure, CallError) as error:
             log.warning("cannot report the usage of pods", why=error)
+
+    async def _forget_addresses(self, addresses: Sequence[str]) -> bool:
+        try:
+            await self._parts.network.pods.forget_addresses(addresses)
+        except OSError as error:
+            log.warning("cannot end the permissions of a pod that has ended", why=error)
+            return False
+        return True

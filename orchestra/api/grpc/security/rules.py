@@ -214,6 +214,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         "FindImage": requires_right(CONNECT_AGENT),
         "ReportKeptLogs": _named_rule(CONNECT_AGENT, "node"),
+        "HandOverAddresses": _named_rule(CONNECT_AGENT, "node"),
     },
     "identity.v1.Identity": {
         "Join": _named_rule(JOIN_AGENT, "name"),

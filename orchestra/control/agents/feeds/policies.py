@@ -120,6 +120,10 @@ class PolicyFeed:
         """
         return self._model.endpoint_at(address) if self._model is not None else None
 
+    def nodes_granting_more(self, old: core.Pod, new: core.Pod, addresses: Iterable[str]) -> set[str]:
+        """Returns the nodes whose policies allow more to `old` than to `new` at these addresses."""
+        return self._model.nodes_granting_more(old, new, addresses) if self._model is not None else set()
+
     def set_vpn(self, vpn: tuple[str, IPv4Network] | None) -> None:
         """Sets the VPN's gateway node and the clients' range. None means that there is no client."""
         if vpn != self._vpn:

@@ -73,6 +73,10 @@ class UsageQueries:
         """Returns the deleted pods whose logs the node keeps, or None if the agent answers too late."""
         return await self._ask(session, agent.Measure(deleted_pods=query))
 
+    async def ask_to_forget(self, session: AgentSession, addresses: Collection[str]) -> bool:
+        """Returns whether the node has confirmed that nothing in its kernel is left of the addresses' pod."""
+        return await self._ask(session, agent.Measure(forget_addresses=addresses)) is not None
+
     async def _ask(self, session: AgentSession, measure: agent.Measure) -> agent.UsageReport | None:
         node = session.node
         key = measure.SerializeToString()

@@ -14,7 +14,7 @@ from orchestra.linux.rtnetlink import Route
 from orchestra.objects.network.dns_service import dns_service
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.network.addressing.ipam import AddressPool, NoFreeAddress
+from orchestra_agent.network.addressing.ipam import AddressPool, ComposePod, NoFreeAddress
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.load_balancer.candidates import announced_addresses
 from orchestra_agent.network.load_balancer.health_state import ServiceHealth
@@ -74,20 +74,38 @@ def test_the_address_that_has_been_free_longest_goes_first_and_none_is_used_at_o
 def test_a_pod_of_a_compose_service_gets_the_address_of_its_predecessor():
     pool = AddressPool()
     for uid, name in {"old": "a/web", "new": "a/web", "twin": "a/web", "other": "b/web"}.items():
-        pool.set_compose_service(uid, name)
+        pool.set_compose_pod(uid, ComposePod(name, core.Pod(metadata={"labels": {"is": uid}})))
     addresses = pool.allocate("old", LAYOUT)
     assert not pool.has_closing_predecessor("new")
     pool.mark_closing("old")
     assert [pool.has_closing_predecessor(uid) for uid in ("new", "other", "plain")] == [True, False, False]
     pool.release("old", 100)
     assert not pool.has_closing_predecessor("new")
+    assert [each.metadata.labels["is"] for each in pool.succession("new")] == ["old", "new"]
+    assert pool.succession("other") is None
     given = {uid: pool.allocate(uid, LAYOUT) for uid in ("other", "plain", "new", "twin")}
     assert given["new"] == addresses
     assert len(set(given.values())) == 4
     assert pool.reusable_at(addresses[0]) > 100
+    pool.approve_handover("new")
+    assert pool.reusable_at(addresses[0]) < 100
     # A pod that has an address, as after a reboot, does not wait for another one.
     pool.mark_closing("new")
     assert not pool.has_closing_predecessor("twin")
+
+
+def test_a_refused_address_is_not_offered_to_the_service_again():
+    pool = AddressPool()
+    for uid in ("old", "new", "next"):
+        pool.set_compose_pod(uid, ComposePod("a/web", core.Pod()))
+    refused = pool.allocate("old", LAYOUT)
+    pool.release("old", 100)
+    assert pool.allocate("new", LAYOUT) == refused
+    other = pool.refuse_handover("new", LAYOUT, 105)
+    assert other != refused
+    assert pool.succession("next") is None
+    pool.release("new", 110)
+    assert pool.allocate("next", LAYOUT) == other
 
 
 def test_an_address_of_a_former_range_is_replaced():

@@ -40,6 +40,7 @@ class Agent:
         self.topology.start_list()
         bookmark = self.shared.start_session()
         register = wire.Register(name=self.name, instance="1", bookmark=None if self.is_old else bookmark)
+        register.forgets_addresses = not self.is_old
         self._up.put_nowait(wire.AgentMessage(register=register))
         self.reading.set()
         self.task = asyncio.create_task(self._run(hub))

@@ -1,0 +1,120 @@
+"""A pod gets its predecessor's address only when no node still grants that address more than the pod may do."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+from orchestra.base.errors import BadRequest
+from orchestra.control.agents.address_handover import hand_over
+from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.network.address_reuse import REUSE_DELAY_SECONDS, network_identity
+from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
+from tests.unit.control.agents.leaders import quiet, running
+from tests.unit.objects.traffic.making import policy
+
+ADDRESS = "10.9.0.7"
+ADMIN = {"role": "admin", "orchestra.dev/config-hash": "1"}
+
+
+class Scene:
+    """The pod `old` runs on n0. A policy on n1 admits the pods with some of its labels."""
+
+    def __init__(self, made, hub):
+        self.objects, self.hub, self.agents = made.objects, hub, made.agents
+        # For each request to forget addresses: the node, and whether the leader still knew their owner.
+        self.asked = []
+        for agent in self.agents:
+            agent.on_measure = self._confirm
+
+    def _confirm(self, node, measure):
+        assert measure.forget_addresses == [ADDRESS]
+        self.asked.append((node, self.hub.policies.owner_of_address(ADDRESS) is not None))
+        self.hub.usage_queries.answered(wire.UsageReport(id=measure.id))
+
+    async def add_pod(self, name, node, labels, address):
+        spec = {"nodeName": node, "containers": [{"name": "main", "command": ["true"]}]}
+        metadata = {"namespace": "default", "name": name, "labels": labels}
+        await self.objects.create(core.Pod(metadata=metadata, spec=spec))
+        await self.set_status(name, podIP=address)
+
+    async def set_status(self, name, **fields):
+        status = core.PodStatus(**fields)
+        await self.objects.mutate(
+            POD, "default", name, lambda pod: pod.status.MergeFrom(status), subresource="status"
+        )
+
+    async def hand_over(self, labels, address=ADDRESS):
+        old = network_identity(await self.objects.get(POD, "default", "old"))
+        new = network_identity(core.Pod(metadata={"namespace": "default", "labels": labels}))
+        request = wire.AddressHandover(node="n0", addresses=[address], predecessor=old, successor=new)
+        return await hand_over(self.hub, request)
+
+
+@asynccontextmanager
+async def scene(admitted="{role: admin}", *, is_old=False):
+    async with running() as made:
+        spec = {"podCIDR": "10.9.0.0/24", "podCIDRs": ["10.9.0.0/24"]}
+        await made.objects.create(core.Node(metadata={"name": "n0"}, spec=spec))
+        hub = await made.leader()
+        await made.connect(hub, 3, is_old=is_old)
+        found = Scene(made, hub)
+        rule = f"{{from: [{{podSelector: {{matchLabels: {admitted}}}}}]}}"
+        await made.objects.create(
+            policy("default/db", f"{{podSelector: {{matchLabels: {{app: db}}}}, ingress: [{rule}]}}")
+        )
+        await found.add_pod("db", "n1", {"app": "db"}, "10.9.1.2")
+        await found.add_pod("old", "n0", ADMIN, ADDRESS)
+        await quiet()
+        assert (await made.objects.get(NODE, "", "n0")).spec.podCIDRs == ["10.9.0.0/24"]
+        yield found
+
+
+async def test_nothing_waits_if_no_policy_tells_the_pods_apart():
+    async with scene() as found:
+        await found.agents[1].disconnect()
+        began = asyncio.get_running_loop().time()
+        assert await found.hand_over(ADMIN | {"orchestra.dev/config-hash": "2"}) == ""
+        assert (asyncio.get_running_loop().time(), found.asked) == (began, [])
+
+
+@pytest.mark.parametrize("admitted", ["{role: admin}", '{orchestra.dev/config-hash: "1"}'])
+async def test_the_nodes_that_grant_more_confirm_after_the_predecessor_has_ended(admitted):
+    async with scene(admitted) as found:
+        verdict = asyncio.create_task(found.hand_over({"orchestra.dev/config-hash": "2"}))
+        await asyncio.sleep(1)
+        assert not verdict.done()
+        await found.set_status("old", phase="Succeeded")
+        assert await verdict == ""
+        assert found.asked == [("n1", False)]
+
+
+@pytest.mark.parametrize("fault", ["disconnected", "stalled", "failing"])
+async def test_a_node_that_does_not_confirm_costs_the_address(fault):
+    async with scene() as found:
+        agent = found.agents[1]
+        if fault == "disconnected":
+            await agent.disconnect()
+        elif fault == "stalled":
+            agent.reading.clear()
+        else:
+            agent.on_measure = lambda node, measure: None
+        await found.set_status("old", phase="Succeeded")
+        assert (await found.hand_over({})).startswith("the node n1 has not confirmed")
+
+
+async def test_an_older_agent_gets_time_in_place_of_a_question():
+    async with scene(is_old=True) as found:
+        await found.set_status("old", phase="Succeeded")
+        began = asyncio.get_running_loop().time()
+        assert await found.hand_over({}) == ""
+        assert asyncio.get_running_loop().time() >= began + REUSE_DELAY_SECONDS
+        assert found.asked == []
+
+
+@pytest.mark.parametrize("address", ["10.9.1.2", "db"])
+async def test_a_node_hands_over_only_its_own_addresses(address):
+    async with scene() as found:
+        with pytest.raises(BadRequest):
+            await found.hand_over({}, address)
