@@ -5,6 +5,7 @@ OrchestraError.
 """
 
 import errno
+import io
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TextIO
@@ -36,17 +37,40 @@ def write_text(out: TextIO, text: str) -> None:
         out.flush()
 
 
+def _write_all(file: io.RawIOBase, data: bytes) -> None:
+    left = memoryview(data)
+    while left:
+        written = file.write(left)
+        if written is None:
+            # Another process that shares the pipe has made it non-blocking, as ssh and Node.js do.
+            import select
+
+            select.select([], [file], [])
+        else:
+            left = left[written:]
+
+
 class ByteWriter:
     """Writes bytes to a text stream's binary buffer. A stream without one, as in tests, gets decoded text."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
         self._buffer = getattr(stream, "buffer", None)
+        # A write to the file itself holds no lock, so the process can exit while a thread is blocked in one.
+        file = getattr(self._buffer, "raw", self._buffer)
+        self._file = file if isinstance(file, io.RawIOBase) else None
+
+    @property
+    def may_block(self) -> bool:
+        return self._file is not None
 
     def write(self, data: bytes) -> None:
         """Writes and flushes. Raises: BrokenPipeError, OrchestraError."""
         with _translating_errors():
-            if self._buffer is not None:
+            if self._file is not None:
+                self._stream.flush()
+                _write_all(self._file, data)
+            elif self._buffer is not None:
                 self._stream.flush()
                 self._buffer.write(data)
                 self._buffer.flush()

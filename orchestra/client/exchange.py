@@ -58,6 +58,8 @@ class Exchange(Stream):
         self._request = request
         # None until the command has ended, and always for a port.
         self.exit_code: int | None = None
+        # What the agent has said about an attach. None for other streams, and from an agent of 0.6.0.
+        self.attached: streams.Attached | None = None
 
     async def __aenter__(self) -> Self:
         await self._open()
@@ -76,8 +78,8 @@ class Exchange(Stream):
                 except CallError:
                     # The call has failed already; _read() raises the error.
                     pass
-                # The first response only confirms that the stream is open.
-                await self._read()
+                # The first response confirms that the stream is open.
+                first = await self._read()
             except _Failed as failure:
                 # A retry is safe only if the request was never sent, or the master guarantees that it had no
                 # effect.
@@ -89,6 +91,9 @@ class Exchange(Stream):
                 if not await attempts.wait_for_retry(answered=not failure.unsent):
                     raise failure.api_error from None
             else:
+                if isinstance(first, streams.StreamOutput):
+                    self.attached = first.attached if first.HasField("attached") else None
+                    self.exit_code = first.exit_code if first.HasField("exit_code") else None
                 return
 
     def _open_call(self) -> Call:

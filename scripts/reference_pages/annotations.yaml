@@ -254,6 +254,13 @@ sections:
         With `"true"`, a pod that is deleted, evicted or ended by a reboot is replaced, and counts neither as
         a success nor as a failure.
       see: how-to/jobs.md
+    orchestra.dev/await-attach:
+      where: Pod
+      by: you, `orchestra run` and `orchestra compose run`
+      means: >-
+        The name of a container whose output and exit wait up to 10 s for the first client that attaches. Whoever
+        may attach to it may also send it signals.
+      see: reference/kubectl-streams.md#attached-output
     orchestra.dev/restart-requested:
       where: Pod
       by: you

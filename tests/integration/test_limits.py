@@ -202,7 +202,7 @@ async def check_fork_into_group(tmp_path: Path) -> None:
     process = forker.start(sandbox, {**defaults.blank_config(), **request})
     assert (await asyncio.to_thread(os.waitpid, process.pid, 0))[1] == 0
     for capture in process.captures:
-        capture.drain()
+        capture.drain(lambda _: None)
     assert "/p/c.1\n" in log.read_text()
     assert not forker.cgroups.finish(process.group)
     forker.close_sandbox(sandbox)

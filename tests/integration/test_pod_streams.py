@@ -213,6 +213,35 @@ async def test_attach_can_show_output_from_the_start(client: Client) -> None:
             pass
 
 
+async def test_attach_from_the_start_joins_the_log_to_new_output(client: Client) -> None:
+    await run(client, "counter", ["sh", "-c", "seq 100000; read go; seq 100001 900000"], stdin=True)
+    await until_heard(client.logs("default", "counter", follow=True), b"\n100000\n")
+    async with client.exec("default", "sleeper", ["seq", "900000"]) as command:
+        numbers = (await command.communicate()).stdout
+    async with client.attach("default", "counter", stdin=True, from_start=True) as attached:
+        assert (await attached.communicate(b"go\n")).stdout == numbers
+        assert not attached.attached.lacks_start
+
+
+async def test_attach_says_if_the_log_has_lost_its_start(client: Client) -> None:
+    await run(client, "flood", ["head", "-c", "60000000", "/dev/zero"])
+    await over(client, "flood")
+    async with client.attach("default", "flood", from_start=True) as attached:
+        assert attached.attached.lacks_start
+    await client.delete(POD, "default", "flood")
+
+
+async def test_a_container_waits_for_its_client_only_while_that_is_there(client: Client) -> None:
+    script = "head -c 20000000 /dev/zero; cat"
+    await run(client, "blocked", ["sh", "-c", script], stdin=True, stdinOnce=True)
+    async with client.attach("default", "blocked", stdin=True) as attached:
+        await anext(attached)
+        with pytest.raises(BadRequest, match="await-attach"):
+            await client.send_signal("default", "blocked", 9)
+    await over(client, "blocked")
+    assert (await client.get(POD, "default", "blocked")).status.phase == "Succeeded"
+
+
 async def test_stdin_once_closes_with_the_first_attach(client: Client) -> None:
     await run(client, "counts", ["wc", "-c"], stdin=True, stdinOnce=True)
     # The caller has a terminal and the container has none: a resize does nothing.
@@ -311,11 +340,17 @@ async def test_when_an_agent_is_killed_streams_fail_and_followed_logs_resume(
     await run(client, "ticks", ["sh", "-c", "n=0; while :; do n=$((n+1)); echo $n; sleep 0.02; done"])
     log = client.logs("default", "ticks", follow=True)
     heard = await anext(log)
-    async with client.exec("default", "sleeper", ["sh", "-c", f"echo there; sleep 6{MARK}"]) as command:
-        await said(command, b"there\n")
+    await run(client, "dump", ["sh", "-c", f"echo there; cat; : 6{MARK}"], stdin=True, stdinOnce=True)
+    async with (
+        client.exec("default", "sleeper", ["sh", "-c", f"echo there; sleep 6{MARK}"]) as command,
+        client.attach("default", "dump", stdin=True, from_start=True) as attached,
+    ):
+        for stream in (command, attached):
+            await said(stream, b"there\n")
         cluster.kill(cluster.agents["n1"])
-        with pytest.raises(Unavailable, match="was lost"):
-            await anext(command)
+        for stream in (command, attached):
+            with pytest.raises(Unavailable, match="was lost"):
+                await anext(stream)
     await ended(f"6{MARK}")
     await cluster.restart(cluster.agents["n1"])
     heard += await until_heard(log, b"\n%d\n" % (heard.count(b"\n") + 150))

@@ -9,7 +9,8 @@ Most operations do what their names say. These are the others:
 - `list` returns the spawner's pods and containers, so that a restarted agent can manage them again.
 - `open` and `close` create and end a pod's sandbox. `network` returns a file descriptor of its network
   namespace. `file` returns one through which the agent can rewrite a pod's file, such as /etc/hosts.
-- `attach` returns descriptors of a container's standard streams, and `end_input` closes its standard input.
+- `attach` returns a descriptor of a container's standard input, and `end_input` closes that input.
+  `subscribe` returns a pipe with its output.
 - `remember` saves a pod's state in the spawner, so that it survives an agent restart. `forget` deletes that
   saved state.
 - `limit` changes resource limits. `hang_up` ends a command whose client has disconnected.
@@ -130,7 +131,11 @@ class SpawnerClient:
         ) -> replies.Reply: ...
         @overload
         async def call(
-            self, op: Literal["signal"], **fields: Unpack[requests.SignalRequest]
+            self, op: Literal["subscribe"], **fields: Unpack[requests.SubscribeRequest]
+        ) -> replies.SubscribeReply: ...
+        @overload
+        async def call(
+            self, op: Literal["signal", "forward_signal"], **fields: Unpack[requests.SignalRequest]
         ) -> replies.Reply: ...
         @overload
         async def call(

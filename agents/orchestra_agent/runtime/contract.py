@@ -209,6 +209,8 @@ class ContainerSpec:
     stdin: bool = False
     # Whether stdin, stdout and stderr are a terminal.
     tty: bool = False
+    # The most seconds for which the container's output and its exit await the first `subscribe`.
+    hold_s: float = 0.0
     # A running container whose PID namespace this container joins (`orchestra debug --target`), or "".
     target: str = ""
     # None leaves the container with the agent's own user and privileges.
@@ -285,6 +287,16 @@ class CommandSettings:
     working_directory: str
     # These are added to the container's variables.
     environment: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class OutputSubscription:
+    """A running container's output from now on."""
+
+    # A non-blocking pipe with `output_frames`, which the caller closes. The container waits while it is full.
+    pipe: int
+    # The inode of a log file and the offset in it where the earlier output ends; None if there is none.
+    log_end: tuple[int, int] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -437,6 +449,12 @@ class Runtime(Protocol):
         """Starts a command in a running container; returns once its program runs."""
         ...
 
+    async def exec_detached(
+        self, container: str, argv: Sequence[str], settings: CommandSettings | None = None
+    ) -> None:
+        """Starts a command whose streams are /dev/null, and which outlives the agent."""
+        ...
+
     async def hang_up(self, command: str) -> None:
         """Sends SIGHUP to a command whose client has left, and later SIGKILL. The command may have ended."""
         ...
@@ -444,9 +462,19 @@ class Runtime(Protocol):
     async def attach(self, container: str) -> int:
         """Returns a file descriptor that writes to a container's stdin or terminal, or -1 if it has neither.
 
-        The caller closes it. From now on, output is written to the container's log without waiting for a
-        newline, so that prompts appear.
+        The caller closes it.
         """
+        ...
+
+    async def subscribe(self, container: str, *, closes_stdin: bool) -> OutputSubscription | None:
+        """Returns a container's output, or None if it has ended.
+
+        With `closes_stdin`, its stdin is closed when the subscription ends, even by the agent's death.
+        """
+        ...
+
+    async def forward_signal(self, container: str, number: int) -> None:
+        """Sends a signal to a container's main process, if that still runs. It does not begin a stop."""
         ...
 
     async def close_stdin(self, container: str) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import socket
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
@@ -37,6 +38,7 @@ from orchestra_agent.runtime.contract import (
     ExecResult,
     Exit,
     LongLeaseState,
+    OutputSubscription,
     RecoveredState,
     ResourceLimits,
     ResourceUsage,
@@ -73,6 +75,7 @@ _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 #   docker          whether it knows Docker options
 #   edits           whether it knows the device files and hooks of device plugins and CDI
 #   huge_pages      whether it can limit and mount huge pages
+#   subscriptions   whether it can copy a container's output to attached clients, and detach commands
 #   why_no_users    why pods cannot have user namespaces, or "" if they can
 #   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
 #   stacks_layers   whether a container's image may have several layers
@@ -84,7 +87,7 @@ _LIST_DEFAULTS: replies.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
     "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False, "long_leases": False,
-    "long_lease": None,
+    "long_lease": None, "subscriptions": False,
 }  # fmt: skip
 # "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
@@ -97,7 +100,7 @@ class LocalRuntime:
 
     def __init__(self, client: SpawnerClient) -> None:
         self._client = client
-        # `recover` sets the next eight attributes from the spawner's reply.
+        # `recover` sets the next attributes from the spawner's reply.
         self._isolation = "host"
         # Whether a container's image may have several layers, which takes overlayfs.
         self.stacks_layers = False
@@ -110,6 +113,7 @@ class LocalRuntime:
         self._knows_edits = False
         self._knows_huge_pages = False
         self._knows_long_leases = False
+        self._knows_subscriptions = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -288,6 +292,7 @@ class LocalRuntime:
                 oom_score=spec.oom_score,
                 stdin=spec.stdin,
                 tty=spec.tty,
+                hold_s=spec.hold_s,
                 mounts=[self._mount_row(mount) for mount in spec.mounts],
                 agent=self._agent_proc,
                 beside=spec.target,
@@ -363,13 +368,6 @@ class LocalRuntime:
         streams: CommandStreams,
         settings: CommandSettings | None = None,
     ) -> RunningCommand:
-        overrides: requests.CommandOverrides | None = None
-        if settings is not None:
-            overrides = {
-                "user": settings.user,
-                "cwd": settings.working_directory,
-                "env": dict(settings.environment),
-            }
         reply = await self._client.call(
             "execute",
             container=container,
@@ -380,10 +378,24 @@ class LocalRuntime:
                 "rows": streams.rows,
                 "columns": streams.columns,
             },
-            overrides=overrides,
+            overrides=_overrides(settings),
         )
         # "handle" is not from the spawner: `SpawnerClient` adds it to the reply.
         return reply["handle"]
+
+    async def exec_detached(
+        self, container: str, argv: Sequence[str], settings: CommandSettings | None = None
+    ) -> None:
+        if not self._knows_subscriptions:
+            raise RuntimeFailure(f"cannot detach a command: {_OLD_SPAWNER}")
+        await self._client.call(
+            "execute",
+            container=container,
+            argv=list(argv),
+            streams={"stdin": False, "tty": False, "rows": 0, "columns": 0},
+            overrides=_overrides(settings),
+            detached=True,
+        )
 
     async def hang_up(self, command: str) -> None:
         await self._client.call("hang_up", command=command)
@@ -391,6 +403,21 @@ class LocalRuntime:
     async def attach(self, container: str) -> int:
         fds = (await self._client.call("attach", container=container))["given"]
         return fds[0] if fds else -1
+
+    async def subscribe(self, container: str, *, closes_stdin: bool) -> OutputSubscription | None:
+        if not self._knows_subscriptions:
+            raise RuntimeFailure(f"cannot attach: {_OLD_SPAWNER}")
+        try:
+            reply = await self._client.call("subscribe", container=container, closes_stdin=closes_stdin)
+        except RuntimeFailure as error:
+            if error.errno == errno.ESRCH:
+                return None
+            raise
+        log_end = reply["log_end"]
+        return OutputSubscription(reply["given"][0], None if log_end is None else (log_end[0], log_end[1]))
+
+    async def forward_signal(self, container: str, number: int) -> None:
+        await self._client.call("forward_signal", container=container, signal=number)
 
     async def close_stdin(self, container: str) -> None:
         await self._client.call("end_input", container=container)
@@ -412,6 +439,7 @@ class LocalRuntime:
         self._knows_edits = reply["edits"]
         self._knows_long_leases = reply["long_leases"]
         self._knows_huge_pages = reply["huge_pages"]
+        self._knows_subscriptions = reply["subscriptions"]
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]
         self.stacks_layers = reply["stacks_layers"]
@@ -503,6 +531,12 @@ class LocalRuntime:
         """Makes the spawner close its sockets from `listen`, except those at these hosts and ports."""
         with contextlib.suppress(RuntimeFailure):
             await self._client.call("keep_listening", places=list(places))
+
+
+def _overrides(settings: CommandSettings | None) -> requests.CommandOverrides | None:
+    if settings is None:
+        return None
+    return {"user": settings.user, "cwd": settings.working_directory, "env": dict(settings.environment)}
 
 
 def _limit_values(limits: ResourceLimits) -> request_parts.LimitValues:

@@ -39,6 +39,7 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.docker_options import format_options, parse_options
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH
 from orchestra.pb import core, networking
 
 _POLL_SECONDS: Final = 0.1
@@ -83,6 +84,8 @@ async def run_run(session: Session) -> int:
     container = pod.spec.containers[0]
     container.stdin = container.stdinOnce = stdin
     container.tty = stdin and wants_terminal(session, stdin_descriptor())
+    if not options.detach:
+        pod.metadata.annotations[AWAIT_ATTACH] = container.name
     if options.remove_orphans:
         await workloads.delete(update.deployed, update.removed_orphans(), None)
     if dependencies:

@@ -1,15 +1,18 @@
 """Connects the user's terminal to a process in a container, for `exec`, `attach`, `run` and `debug`."""
 
 import asyncio
+import errno
 import os
+import stat
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
 
 from orchestra.aio.signals import on_signals
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import first_of, in_daemon_thread
+from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_LINUX, IS_WINDOWS, is_terminal
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
@@ -101,51 +104,71 @@ def terminal_size(fd: int) -> tuple[int, int]:
     return size.lines, size.columns
 
 
-async def copy_streams(
-    exchange: Exchange, fd: int, write: Callable[[bytes], None], write_error: Callable[[bytes], None]
-) -> None:
-    """Copies input from `fd` to the exchange, and the exchange's output to the callbacks.
-
-    It returns when the output ends. An `fd` of -1 means that there is no input.
-    """
-
-    async def send_input() -> None:
+async def _send_input(exchange: Exchange, fd: int) -> None:
+    try:
         async for data in read_input(fd):
             await exchange.send(data)
-        await exchange.end()
+    except OSError as error:
+        # nohup leaves standard input open only for writing, and a closed terminal has no more input.
+        if error.errno != errno.EBADF and not (error.errno == errno.EIO and _is_device(fd)):
+            raise OrchestraError(f"cannot read standard input: {error.strerror}") from error
+    await exchange.end()
 
-    async def send_window_sizes() -> None:
-        resized = asyncio.Event()
-        size = terminal_size(fd)
-        with on_signals(("SIGWINCH",), resized.set):
-            while True:
-                await (asyncio.sleep(_RESIZE_POLL_SECONDS) if IS_WINDOWS else resized.wait())
-                before, size = size, terminal_size(fd)
-                if resized.is_set() or size != before:
-                    resized.clear()
-                    await exchange.resize(*size)
 
-    tasks = [asyncio.ensure_future(send_input())] if fd >= 0 else []
+def _is_device(fd: int) -> bool:
+    return stat.S_ISCHR(os.fstat(fd).st_mode)
+
+
+async def _send_window_sizes(exchange: Exchange, fd: int) -> None:
+    resized = asyncio.Event()
+    size = terminal_size(fd)
+    with on_signals(("SIGWINCH",), resized.set):
+        while True:
+            await (asyncio.sleep(_RESIZE_POLL_SECONDS) if IS_WINDOWS else resized.wait())
+            before, size = size, terminal_size(fd)
+            if resized.is_set() or size != before:
+                resized.clear()
+                await exchange.resize(*size)
+
+
+async def _print_output(exchange: Exchange, stdout: ByteWriter, stderr: ByteWriter) -> None:
+    async for message in exchange:
+        for writer, data in ((stdout, message.data), (stderr, message.stderr)):
+            if data and writer.may_block:
+                # While the reader pauses, the event loop still passes on input and signals.
+                await in_daemon_thread(partial(writer.write, data))
+            elif data:
+                writer.write(data)
+
+
+async def copy_streams(
+    session: Session, exchange: Exchange, fd: int, *, tty: bool, beside: Callable[[], Awaitable[None]] | None
+) -> int | None:
+    """Connects an open exchange to the standard streams until its output ends. Raises: OrchestraError.
+
+    Returns the process's exit code, or None if the stream has ended without one.
+
+    fd: the input, or -1 for none.
+    tty: whether to put the terminal into raw mode.
+    beside: runs meanwhile. Its signal handlers replace those of the raw mode.
+    """
+
+    async def never_returning(work: Callable[[], Awaitable[None]]) -> None:
+        await work()
+        await asyncio.Event().wait()
+
+    others = [] if beside is None else [beside]
+    if fd >= 0:
+        others.append(partial(_send_input, exchange, fd))
     if is_terminal(fd):
-        tasks.append(asyncio.ensure_future(send_window_sizes()))
-    try:
-        async for message in exchange:
-            if message.data:
-                write(message.data)
-            if message.stderr:
-                write_error(message.stderr)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        others.append(partial(_send_window_sizes, exchange, fd))
+    with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
+        printing = _print_output(exchange, ByteWriter(session.out), ByteWriter(session.err))
+        await first_of(printing, *map(never_returning, others))
+    return exchange.exit_code
 
 
 async def run_exchange(session: Session, exchange: Exchange, fd: int, *, tty: bool) -> int | None:
-    """Runs an exchange to its end, with the terminal in raw mode if `tty`.
-
-    Returns the process's exit code, or None if the stream has ended without one.
-    """
+    """Opens an exchange, and runs `copy_streams`."""
     async with exchange:
-        with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
-            await copy_streams(exchange, fd, ByteWriter(session.out).write, ByteWriter(session.err).write)
-    return exchange.exit_code
+        return await copy_streams(session, exchange, fd, tty=tty, beside=None)

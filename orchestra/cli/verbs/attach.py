@@ -3,7 +3,7 @@
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import QUIET, Flag
-from orchestra.cli.pods.attaching import attach_to
+from orchestra.cli.pods.attaching import Attachment, hint_at_prompt
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.session import Session
 from orchestra.objects.pods.phases import FINISHED
@@ -19,7 +19,10 @@ async def _attach(session: Session) -> int:
             f"cannot attach a container in a completed pod; current phase is {pod.status.phase}"
         )
     container = container_named(session, pod, options.container)
-    await attach_to(session, pod, container, stdin=options.stdin, tty=options.tty)
+    hint_at_prompt(session, stdin=options.stdin)
+    attachment = Attachment(session, pod, container, stdin=options.stdin, tty=options.tty, from_start=False)
+    async with attachment:
+        await attachment.run()
     return 0
 
 

@@ -18,6 +18,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD
+from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH
 from orchestra.pb import core
 
 # How long --rm waits for the deleted pod to disappear.
@@ -61,6 +62,8 @@ async def _run(session: Session) -> int:
     if options.tty:
         container.tty = True
     new_pod = apply_overrides(session, new_pod)
+    if attaches and new_pod.spec.containers:
+        new_pod.metadata.annotations[AWAIT_ATTACH] = new_pod.spec.containers[0].name
     obj = (
         new_pod
         if changes.is_client_dry_run

@@ -5,6 +5,7 @@ Most return an `Exchange`, a bidirectional byte stream that is opened with `asyn
 
 from collections.abc import Mapping, Sequence
 
+from orchestra.base.errors import NotSupported
 from orchestra.client.connection import Connection
 from orchestra.client.exchange import Exchange
 from orchestra.client.forward import PortForward
@@ -62,6 +63,8 @@ class PodCalls:
         user: str = "",
         working_dir: str = "",
         env: Mapping[str, str] | None = None,
+        keep_running: bool = False,
+        detach: bool = False,
     ) -> Exchange:
         """Runs a command inside a running container.
 
@@ -72,11 +75,15 @@ class PodCalls:
         stdin: the command reads the data passed to `Exchange.send`.
         tty: the command runs on a terminal with `size` (rows, columns), which mixes stderr into stdout.
         user, working_dir, env: as with `docker exec`. They need a container with Docker options.
+        keep_running: if the caller disconnects, the command gets no SIGHUP, and its output is dropped.
+        detach: the command has no streams, and `Exchange.exit_code` is 0 as soon as it has started.
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.exec.command.extend(command)
         request.exec.stdin = stdin
         request.exec.tty = tty
+        request.exec.outlasts_call = request.exec.discards_output = keep_running
+        request.exec.detach = detach
         request.exec.user = user
         request.exec.working_dir = working_dir
         request.exec.env.update(env or {})
@@ -103,7 +110,7 @@ class PodCalls:
             process keeps running, as with `kubectl attach`. For a container with `stdinOnce` and without a
             terminal, `end()` closes the process's stdin instead, and the client stays attached.
 
-        When the process ends, `Exchange.exit_code` is its exit code.
+        The process waits while its output is not read. When it ends, `Exchange.exit_code` is its exit code.
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.attach.detach_at_end = detach_at_end
@@ -111,6 +118,18 @@ class PodCalls:
         request.attach.from_start = from_start
         request.attach.size.rows, request.attach.size.columns = size
         return Exchange(self._connection, request)
+
+    async def send_signal(self, namespace: str, pod: str, number: int, *, container: str = "") -> None:
+        """Sends a signal to the container that the pod's annotation orchestra.dev/await-attach names.
+
+        number: as on Linux, whatever the caller's system is.
+        Raises: BadRequest if the container does not run; NotSupported if its agent runs 0.6.0 or older.
+        """
+        request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
+        request.attach.signal = number
+        async with Exchange(self._connection, request) as exchange:
+            if exchange.attached is None:
+                raise NotSupported(f'the agent of pod "{pod}" is too old to send signals: upgrade its node')
 
     def connect(self, namespace: str, pod: str, port: int) -> Exchange:
         """Opens one TCP connection to a port of a pod. The port need not be declared as a containerPort."""

@@ -16,6 +16,7 @@ from orchestra.client.sync.loop_thread import LoopThread, current_loop_thread
 from orchestra.client.sync.wrapping import Wrapper, blocking
 from orchestra.client.types import WatchEvent
 from orchestra.objects.kinds import ObjectT_co
+from orchestra.pb import streams_v1_pb2 as streams
 
 T = TypeVar("T")
 Context_co = TypeVar("Context_co", bound=AbstractAsyncContextManager[object, None], covariant=True)
@@ -102,6 +103,11 @@ class SyncExchange(_SyncStream[Exchange]):
     def exit_code(self) -> int | None:
         """None until the command has ended, and always for a port."""
         return self._wrapped().exit_code
+
+    @property
+    def attached(self) -> streams.Attached | None:
+        """What the agent has said about an attach. None for other streams, and from an agent of 0.6.0."""
+        return self._wrapped().attached
 
     def __next__(self) -> Output:
         return self._next(self._wrapped())

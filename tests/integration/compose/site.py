@@ -60,7 +60,9 @@ class Folder:
         return Said(out.getvalue(), err.getvalue())
 
     @contextlib.asynccontextmanager
-    async def start(self, line: str, **streams: Any) -> AsyncIterator[asyncio.subprocess.Process]:
+    async def start(
+        self, line: str, seconds: float = 2 * DEADLINE_SECONDS, **streams: Any
+    ) -> AsyncIterator[asyncio.subprocess.Process]:
         """Runs `orchestra LINE` as a process, for signals and standard input. Its stderr goes to its stdout."""
         pipes = {
             "stdin": asyncio.subprocess.PIPE,
@@ -78,7 +80,7 @@ class Folder:
             **pipes | streams,
         )
         try:
-            async with asyncio.timeout(2 * DEADLINE_SECONDS):
+            async with asyncio.timeout(seconds):
                 yield process
         finally:
             if process.returncode is None:

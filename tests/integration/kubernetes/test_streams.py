@@ -135,6 +135,14 @@ async def test_attach_with_stdin_once_waits_for_the_output(admin, way):
 
 
 @both_ways
+async def test_run_keeps_the_streams_of_a_short_command_apart(admin, way):
+    line = f"run short-{len(way)} -iq --image=none --restart=Never --command -- sh -c"
+    code, out, err = await admin.run(f"{line} 'echo remark >&2; echo payload; exit 3'", "", **way)
+    assert (code, out) == (3, "payload\n")
+    assert err.startswith("remark\n")
+
+
+@both_ways
 async def test_port_forward(admin, way):
     command = "kubectl", "port-forward", "--address=127.0.0.1", "web", ":8080"
     process = await asyncio.create_subprocess_exec(

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from orchestra.base import service_account_files
 from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
+from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, ImageConfig, is_pushed_folder
@@ -240,10 +241,17 @@ def container_spec(
         oom_score(pod, container, context.node.memory_capacity_bytes or context.node.memory_bytes),
         stdin=container.stdin,
         tty=container.tty,
+        hold_s=AWAIT_ATTACH_SECONDS if run == 1 and _awaits_attach(pod, container) else 0.0,
         target=target,
         security=security,
         root=root,
     )
+
+
+def _awaits_attach(pod: core.Pod, container: core.Container) -> bool:
+    """Whether a client is about to attach. `kubectl run -i` announces that only by stdinOnce."""
+    is_named = pod.metadata.annotations.get(AWAIT_ATTACH) == container.name
+    return is_named or (container.stdin and container.stdinOnce)
 
 
 def _covers_service_account(mounts: Sequence[VolumeMount], in_image: bool) -> bool:

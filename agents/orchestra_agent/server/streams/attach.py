@@ -1,23 +1,27 @@
 """Serves `orchestra attach` and `kubectl attach`: connects a client to a running container.
 
-The output is read from the container's log file, so several clients can attach, and a slow client delays no
-other. Once a client has attached, the spawner writes output to the log without waiting for a newline. The
-client's input goes to the container's stdin or terminal.
+The output comes through a subscription at the spawner, so a slow client slows the container and loses
+nothing. Only output from before the subscription is read from the log. The client's input goes to the
+container's stdin or terminal.
 """
 
+import asyncio
 import contextlib
-import math
-import os
-import time
-from contextlib import aclosing
+import signal
+from collections.abc import Callable
+from contextlib import AsyncExitStack, aclosing
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra_agent.pods.logs.reader import LogQuery, read_records
+from orchestra_agent.pod_model.lifecycle.states import ContainerState
+from orchestra_agent.pods.logs.reader import LogPosition, LogQuery, read_records
 from orchestra_agent.pods.logs.records import split_streams
-from orchestra_agent.runtime.contract import Runtime, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.contract import OutputSubscription, Runtime, RuntimeFailure, RuntimeLost
+from orchestra_agent.runtime.spawner.containers import output_frames
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.descriptors import AsyncFile
 from orchestra_agent.server.streams.exec import Stdin, resize, running_container_name
@@ -31,12 +35,44 @@ if TYPE_CHECKING:
 _LINGER_S = 0.25
 
 
-class _Input:
-    """One client's input to a container. With stdinOnce, the container's stdin is closed when the input ends.
+class _Output:
+    """One client's subscription to a container's output."""
 
-    `detach_at_end` means that EOF on the client's input also ends its output, while the container keeps
-    running. It has no effect if the container has stdinOnce and no terminal: the container then gets the EOF,
-    and the client stays attached. Source: containerd's ContainerIO.Attach.
+    def __init__(self, subscription: OutputSubscription) -> None:
+        self._pipe = AsyncFile(subscription.pipe)
+        self._is_detached = False
+
+    def detach_soon(self) -> None:
+        asyncio.get_running_loop().call_later(_LINGER_S, self._detach)
+
+    def _detach(self) -> None:
+        self._is_detached = True
+        self._pipe.finish()
+
+    async def copy_to(self, call: StreamCall) -> None:
+        """Sends the output and then the exit code, unless the client detaches. Raises: OrchestraError."""
+        received = bytearray()
+        while data := await self._pipe.read():
+            received += data
+            for kind, payload in output_frames.take_frames(received):
+                if kind == output_frames.EXIT:
+                    await call.send(exit_code=int(payload))
+                    return
+                await (call.send(data=payload) if kind == output_frames.STDOUT else call.send(stderr=payload))
+            if self._is_detached:
+                break
+        if not self._is_detached:
+            raise OrchestraError("the container's output has broken off, because the node's runtime is gone")
+
+    def close(self) -> None:
+        self._pipe.close()
+
+
+class _Input:
+    """One client's input to a container.
+
+    `detach` is called when the input ends, unless the container has stdinOnce and no terminal: the container
+    then gets the EOF, and the client stays attached. Source: containerd's ContainerIO.Attach.
     """
 
     def __init__(
@@ -45,41 +81,34 @@ class _Input:
         runtime_name: str,
         target: AsyncFile,
         spec: core.Container,
-        *,
-        detach_at_end: bool,
+        detach: Callable[[], None] | None,
     ) -> None:
         self._runtime = runtime
         self._runtime_name = runtime_name
         self._target = target
         self._stdin = Stdin(target, tty=spec.tty)
-        self._tty = spec.tty
-        self._once = spec.stdinOnce
-        self._detaches = detach_at_end and (spec.tty or not spec.stdinOnce)
-        self._detach_at = math.inf
-
-    @property
-    def is_detached(self) -> bool:
-        """Whether the client's input has ended, and the client gets no more output."""
-        return time.monotonic() >= self._detach_at
+        self._spec = spec
+        self._detach = detach
 
     async def write(self, message: streams.StreamInput) -> None:
         """Handles a message of the client: input data, a new terminal size, or the `end` of its input."""
         if message.data or message.HasField("size"):
             await self._stdin.write(streams.StreamInput(data=message.data, size=message.size))
-        if message.end and self._detaches:
-            self._detach_at = min(self._detach_at, time.monotonic() + _LINGER_S)
-        elif message.end and self._once:
-            if self._tty:
-                await self._stdin.write(message)
-            else:
-                await self.close()
-
-    async def close(self) -> None:
-        """Ends this client's input. With stdinOnce and no terminal, it also closes the container's stdin."""
-        self._target.close()
-        if self._once and not self._tty:
+        if not message.end:
+            return
+        if _closes_stdin(self._spec):
+            self._target.close()
             with contextlib.suppress(RuntimeFailure):
                 await self._runtime.close_stdin(self._runtime_name)
+        elif self._detach is not None:
+            self._detach()
+        elif self._spec.stdinOnce:
+            await self._stdin.write(streams.StreamInput(end=True))
+
+
+def _closes_stdin(spec: core.Container) -> bool:
+    """Whether the container's stdin ends with a client's input. A terminal cannot be closed."""
+    return spec.stdinOnce and not spec.tty
 
 
 async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
@@ -90,79 +119,105 @@ async def attach(call: StreamCall, request: streams.StreamRequest, worker: "PodW
     """
     options = request.attach
     container = request.container
+    if options.signal:
+        await _forward_signal(call, worker, container, options.signal)
+        return
     state = worker.state.container(container)
-    # With `from_start`, the client also wants the latest run's earlier output.
-    if state is None or state.is_active or not (options.from_start and state.run):
-        # This raises unless the container is running.
-        runtime_name = running_container_name(worker, container)
-    else:
-        # The container has ended, as can happen with `orchestra run --attach`. The client only gets its log.
-        runtime_name = ""
+    if state is not None and options.from_start and state.run and not state.is_active:
+        await _send_ended_run(call, worker, state, state.run)
+        return
+    name = running_container_name(worker, container)
+    assert state is not None
+    run = state.run
     spec = worker.runner.manifest_of(container)
     if options.stdin and not (spec.stdin or spec.tty):
         raise OrchestraError(f"container {container} takes no input: its manifest has to say stdin: true")
-    assert state is not None
-    run = state.run
-
-    client_input: _Input | None = None
-
-    def is_detached() -> bool:
-        return client_input is not None and client_input.is_detached
-
-    def is_same_run_active() -> bool:
-        return state.run == run and state.is_active
-
-    def ended() -> bool:
-        return not is_same_run_active() or is_detached()
-
-    query = LogQuery(follow=True, tail_lines=-1 if options.from_start else 0)
     runtime = worker.context.runtime
-    async with aclosing(read_records(worker.directory.log(container, run), query, ended)) as chunks:
-        # `read_records` opens the log when it is first advanced, and yields an empty chunk. Do that before
-        # attaching, which makes the spawner write partial lines, such as a prompt, that must not be missed.
-        await anext(chunks)
-        fd = await _attach_to_container(runtime, runtime_name)
-        if fd >= 0:
-            client_input = _Input(
-                runtime, runtime_name, AsyncFile(fd), spec, detach_at_end=options.detach_at_end
-            )
-        try:
-            # The first message tells the client that the stream is open.
-            await call.send(opened=True)
-            if client_input is not None and options.stdin:
-                if spec.tty:
-                    _redraw(fd, options.size)
-                call.receive(client_input.write)
-            async for records, _log_position in chunks:
-                stdout, stderr = split_streams(records)
-                if stdout:
-                    await call.send(data=stdout)
-                if stderr:
-                    await call.send(stderr=stderr)
-                # Otherwise a container that writes without a pause would keep the client attached.
-                if is_same_run_active() and is_detached():
-                    break
-        finally:
-            if client_input is not None and options.stdin:
-                await client_input.close()
-            elif fd >= 0:
-                os.close(fd)
-    # Send the exit code if this run has ended. It is in `last_termination` if the container has restarted.
+    async with AsyncExitStack() as stack:
+        # This comes first, because the subscription lets a container end that has awaited its client.
+        stdin = await _open_stdin(runtime, name) if options.stdin else None
+        if stdin is not None:
+            stack.callback(stdin.close)
+        subscription = await runtime.subscribe(name, closes_stdin=options.stdin and _closes_stdin(spec))
+        if subscription is None:
+            if not options.from_start:
+                raise OrchestraError(f'container "{container}" of pod {worker.title} is not running')
+            await _send_ended_run(call, worker, state, run)
+            return
+        output = _Output(subscription)
+        stack.callback(output.close)
+        if options.from_start and subscription.log_end is not None:
+            await _send_log(call, worker, state, run, until=LogPosition(*subscription.log_end))
+        else:
+            await call.send(opened=True, attached=streams.Attached())
+        if stdin is not None:
+            if spec.tty:
+                _redraw(stdin.fd, options.size)
+            detach = output.detach_soon if options.detach_at_end else None
+            call.receive(_Input(runtime, name, stdin, spec, detach).write)
+        await output.copy_to(call)
+
+
+async def _open_stdin(runtime: Runtime, runtime_name: str) -> AsyncFile | None:
+    """Returns the container's stdin or terminal; None if that is closed, or the container has ended."""
+    try:
+        fd = await runtime.attach(runtime_name)
+    except RuntimeLost:
+        raise
+    except RuntimeFailure:
+        return None
+    return AsyncFile(fd) if fd >= 0 else None
+
+
+async def _send_ended_run(call: StreamCall, worker: "PodWorker", state: ContainerState, run: int) -> None:
+    """Sends the log and the exit code of a run that has ended, which the worker may not know yet."""
+    await _send_log(call, worker, state, run, until=None)
+    # The exit is in `last_termination` if the container has restarted.
     for termination in (state.termination, state.last_termination):
         if termination is not None and termination.run == run:
             await call.send(exit_code=termination.code)
             return
+    raise OrchestraError(f'the exit code of container "{state.plan.name}" is not known any more')
 
 
-async def _attach_to_container(runtime: Runtime, runtime_name: str) -> int:
-    """Returns a file descriptor for the container's input; -1 if it takes no input, or has ended."""
-    try:
-        return await runtime.attach(runtime_name) if runtime_name else -1
-    except RuntimeLost:
-        # The spawner itself has ended, and every container with it.
-        raise
-    except RuntimeFailure:
-        return -1
+async def _send_log(
+    call: StreamCall, worker: "PodWorker", state: ContainerState, run: int, *, until: LogPosition | None
+) -> None:
+    """Opens the stream, and sends a run's log up to a position, or until the run has ended."""
+
+    def has_ended() -> bool:
+        return state.run != run or not state.is_active
+
+    path = worker.directory.log(state.plan.name, run)
+    async with aclosing(read_records(path, LogQuery(follow=until is None), has_ended)) as chunks:
+        # This opens all files, after which a rotation takes nothing away.
+        await anext(chunks)
+        lacks_start = _may_lack_start(path, worker.context.settings.log_files_max)
+        await call.send(opened=True, attached=streams.Attached(lacks_start=lacks_start))
+        async for records, end in chunks:
+            surplus = end.offset - until.offset if until is not None and end.inode == until.inode else -1
+            stdout, stderr = split_streams(records[:-surplus] if surplus > 0 else records)
+            if stdout:
+                await call.send(data=stdout)
+            if stderr:
+                await call.send(stderr=stderr)
+            if surplus >= 0:
+                return
+
+
+def _may_lack_start(log: Path, files_max: int) -> bool:
+    """Whether a log has its greatest number of files, so that a rotation may have deleted an older one."""
+    return files_max <= 1 or log.with_name(f"{log.name}.{files_max - 1}").exists()
+
+
+async def _forward_signal(call: StreamCall, worker: "PodWorker", container: str, number: int) -> None:
+    # Otherwise the right to attach would include the right to kill any container.
+    if worker.pod.metadata.annotations.get(AWAIT_ATTACH) != container:
+        raise OrchestraError(f"only a container that the annotation {AWAIT_ATTACH} names takes signals")
+    if not 0 < number < signal.NSIG:
+        raise OrchestraError(f"{number} is not the number of a signal")
+    await worker.context.runtime.forward_signal(running_container_name(worker, container), number)
+    await call.send(opened=True, attached=streams.Attached())
 
 
 def _redraw(terminal: int, size: streams.TerminalSize) -> None:

@@ -22,6 +22,11 @@ if TYPE_CHECKING:
 _END_OF_INPUT = b"\x04"
 # The most rows or columns of a terminal.
 _SIZE_MAX = 65535
+# The output of a command whose client has left is dropped at one read in this time, so that a command such as
+# `yes` cannot occupy the agent. Beyond this many such pipes, further ones are closed instead.
+_DISCARD_INTERVAL_S = 0.01
+_DISCARDING_MAX = 256
+_discarding: set[asyncio.Task[None]] = set()
 
 
 class Stdin:
@@ -110,6 +115,22 @@ def command_settings(
     return CommandSettings(user, options.working_dir, dict(options.env))
 
 
+def _discard_output(pipe: AsyncFile) -> None:
+    """Reads a pipe to its end in the background, and closes it."""
+
+    async def discard() -> None:
+        with contextlib.closing(pipe):
+            while await pipe.read():  # noqa: ASYNC110 - The sleep limits the rate.
+                await asyncio.sleep(_DISCARD_INTERVAL_S)
+
+    if len(_discarding) >= _DISCARDING_MAX:
+        pipe.close()
+        return
+    task = asyncio.get_running_loop().create_task(discard(), name="discard-output")
+    _discarding.add(task)
+    task.add_done_callback(_discarding.discard)
+
+
 async def run_command(call: StreamCall, request: streams.StreamRequest, worker: "PodWorker") -> None:
     """Returns once the command has ended and its exit code is sent. Raises: OrchestraError."""
     options = request.exec
@@ -118,6 +139,10 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     settings = command_settings(options, worker.pod, worker.runner.manifest_of(request.container))
     runtime = worker.context.runtime
     try:
+        if options.detach:
+            await runtime.exec_detached(name, list(options.command), settings)
+            await call.send(opened=True, exit_code=0)
+            return
         command = await runtime.exec(name, _adapt_kubectl_cp(list(options.command)), wanted_streams, settings)
     except RuntimeFailure as error:
         raise OrchestraError(explain_start_error(error, options.command)) from None
@@ -141,7 +166,10 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
         await call.send(exit_code=exit_code)
     finally:
         for file in files:
-            file.close()
+            if options.discards_output and not (has_exited or options.tty) and file in outputs:
+                _discard_output(file)
+            else:
+                file.close()
         # If the client has left early, send the command SIGHUP. Requests through Kubernetes' REST API set
         # `outlasts_call`, because Kubernetes leaves the command running.
         if not has_exited and not options.outlasts_call:

@@ -450,7 +450,10 @@ class Forker(Serializable):
                     "image_user": overrides["user"],
                     "named_groups": ":" not in overrides["user"],
                 }
-        streams = stdio.for_command(config, request["streams"], f"/proc/{container.pid}/root")
+        if request["detached"]:
+            streams = stdio.discarding()
+        else:
+            streams = stdio.for_command(config, request["streams"], f"/proc/{container.pid}/root")
         namespace_fds: list[int] = []
         try:
             if sandbox.rootfs is None:
@@ -481,6 +484,7 @@ class Forker(Serializable):
         if request["streams"] is not None:
             # This is a `kubectl exec`, whose outer ends are passed on to the agent.
             process.interactive = True
+            process.detached = request["detached"]
             process.client_fds = streams.outer
         else:
             process.output_fd = streams.outer[0]

@@ -3,7 +3,7 @@
 A record is `2026-01-02T03:04:05.678901234Z stdout F text`, with `P` instead of `F` when the line continues in
 the next record. All lines from one read of a pipe get the same timestamp.
 
-The spawner reads the containers' pipes itself, so a container never waits for the agent.
+The spawner reads the containers' pipes itself, so a container waits only for an attached client.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from orchestra_agent.runtime.spawner.state import Serializable
 # This replaces `typing.TYPE_CHECKING`, because importing `typing` would cost the spawner memory.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import ClassVar, Self
 
 # The most bytes that one read takes from a pipe.
@@ -148,6 +149,11 @@ class RotatingLogFile(Serializable):
             os.unlink(self._path)
         self._open()
 
+    @property
+    def end(self) -> tuple[int, int]:
+        """The inode and the size of the current file."""
+        return self._inode, self._size
+
     def close(self) -> None:
         if self._fd >= 0:
             os.close(self._fd)
@@ -167,7 +173,7 @@ class Capture(Serializable):
 
     def __init__(self, fd: int, stream: bytes, log: RotatingLogFile, *, partial_lines: bool = False) -> None:
         self.fd = fd
-        # Whether an unfinished line is logged at once, so that a user of `attach` sees a shell's prompt.
+        # Whether an unfinished line is logged at once, so that the log shows a shell's prompt.
         self._partial_lines = partial_lines
         # b"stdout" or b"stderr".
         self._stream = stream
@@ -179,8 +185,15 @@ class Capture(Serializable):
     def empty(cls) -> Self:
         return cls(-1, b"", RotatingLogFile.empty())
 
-    def read(self) -> bool:
-        """Copies what the pipe has now. Returns False once the last writer has closed it."""
+    @property
+    def is_stderr(self) -> bool:
+        return self._stream == b"stderr"
+
+    def read(self, publish: Callable[[bytes], bool]) -> bool:
+        """Copies what the pipe has now. Returns False once the last writer has closed it.
+
+        `publish` also gets each chunk, and returns whether to read more.
+        """
         for _ in range(_READS_PER_EVENT):
             try:
                 chunk = os.read(self.fd, _READ_BYTES)
@@ -192,11 +205,11 @@ class Capture(Serializable):
             if not chunk:
                 return False
             self._write(chunk)
-            if len(chunk) < _SHORT_READ_BYTES:
+            if not publish(chunk) or len(chunk) < _SHORT_READ_BYTES:
                 return True
         return True
 
-    def drain(self) -> None:
+    def drain(self, publish: Callable[[bytes], object]) -> None:
         """Copies everything that is left, without waiting for processes that still have the pipe open."""
         while True:
             try:
@@ -206,6 +219,7 @@ class Capture(Serializable):
             if not chunk:
                 return
             self._write(chunk)
+            publish(chunk)
 
     def _write(self, chunk: bytes) -> None:
         data = self._unwritten + chunk
@@ -226,17 +240,13 @@ class Capture(Serializable):
         if records:
             self._log.write(b"".join(records))
 
-    def write_partial_lines(self) -> None:
-        """Logs unfinished lines at once from now on. It is called when a user attaches to the container."""
-        self._partial_lines = True
-        self._flush()
-
     def close(self) -> None:
         """Writes an unfinished last line, and closes the pipe."""
-        self._flush()
+        self.flush()
         os.close(self.fd)
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Writes an unfinished line as a partial record."""
         if self._unwritten:
             self._log.write(b"%s %s P %s\n" % (stamp(time.time_ns()), self._stream, self._unwritten))
             self._unwritten = b""

@@ -85,6 +85,8 @@ class SpawnedProcess(Serializable):
         # For a container: its log file, and the readers of its stdout and stderr.
         self.log: RotatingLogFile | None = None
         self.captures: list[Capture] = []
+        # Until when the container awaits its first client, by the monotonic clock; 0 if it does not.
+        self.held_until = time.monotonic() + config["hold_s"] if config["hold_s"] else 0.0
         # Writes to the container's stdin or terminal, for `attach`; -1 if it has neither.
         self.stdin_fd = -1
         # If the process creates its terminal itself, in the container's /dev/pts, it sends the terminal's
@@ -96,6 +98,8 @@ class SpawnedProcess(Serializable):
         self.output = bytearray()
         self.output_fd = -1
         self.interactive = False
+        # Whether an interactive command has no streams, and so does not depend on the agent.
+        self.detached = False
         # For an interactive command: the descriptors for its input and output that the reply will pass to the
         # agent. The list is emptied then.
         self.client_fds: list[int] = []
@@ -199,12 +203,7 @@ class SpawnedProcess(Serializable):
         ]
 
     def attach(self) -> list[int]:
-        """Returns a new descriptor of the container's stdin, if it has one.
-
-        From now on, output is logged without waiting for the end of its line, so that the user sees prompts.
-        """
-        for capture in self.captures:
-            capture.write_partial_lines()
+        """Returns a new descriptor of the container's stdin, if it has one."""
         return [os.dup(self.stdin_fd)] if self.stdin_fd >= 0 else []
 
     def close_stdin(self) -> None:

@@ -80,10 +80,21 @@ def _pipes(*, stdin: bool, large: bool = False) -> Stdio:
         raise
     if large:
         for fd in fds[::2]:
-            with contextlib.suppress(OSError):
-                fcntl.fcntl(fd, _F_SETPIPE_SZ, _PIPE_BYTES)
+            _enlarge(fd)
     out_r, out_w, err_r, err_w, *stdin_ends = fds
     return Stdio((stdin_ends[0] if stdin else -1, out_w, err_w), [*stdin_ends[1:], out_r, err_r])
+
+
+def large_pipe() -> tuple[int, int]:
+    """Returns the reading and the writing end of a non-blocking pipe. Raises: OSError."""
+    read, write = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+    _enlarge(read)
+    return read, write
+
+
+def _enlarge(pipe: int) -> None:
+    with contextlib.suppress(OSError):
+        fcntl.fcntl(pipe, _F_SETPIPE_SZ, _PIPE_BYTES)
 
 
 def _terminal(rows: int, columns: int, root: str) -> Stdio:
@@ -131,6 +142,12 @@ def for_command(config: ProcessConfig, streams: StreamSettings | None, root: str
             config["env"]["TERM"] = "xterm"
         return _terminal(streams["rows"], streams["columns"], root)
     return _pipes(stdin=streams["stdin"], large=True)
+
+
+def discarding() -> Stdio:
+    """Creates standard streams that are all /dev/null. Raises: OSError."""
+    null = os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
+    return Stdio((-1, null, null), [])
 
 
 def for_container(config: ProcessConfig, *, own_terminal: bool) -> Stdio:

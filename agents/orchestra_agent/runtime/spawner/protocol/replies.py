@@ -80,6 +80,14 @@ class ExecuteStreamingReply(Reply):
     command: str
 
 
+class SubscribeReply(Reply):
+    """The reply to `subscribe`. `given` has the pipe."""
+
+    # The inode and the size of the newest log file, where the earlier output ends. None if the container was
+    # held until now, so that there is no earlier output.
+    log_end: Sequence[int] | None
+
+
 class StatsReplyOptions(TypedDict):
     """The keys of StatsReply that an older spawner leaves out."""
 
@@ -158,6 +166,8 @@ class ListReplyOptions(TypedDict):
     edits: bool
     # Whether the spawner understands the keys `huge_pages` and `hugetlbfs` of requests.
     huge_pages: bool
+    # Whether the spawner knows `subscribe`, `forward_signal`, and detached commands.
+    subscriptions: bool
     # Why pods cannot have user namespaces, or "" if they can.
     why_no_users: str
     # Why the node has no overlayfs, or "" if it has. Without overlayfs, containers' roots are read-only.

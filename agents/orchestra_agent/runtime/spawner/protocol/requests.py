@@ -36,7 +36,7 @@ class PodRequest(TypedDict):
 class ContainerRequest(TypedDict):
     """The request of four operations on a container.
 
-    `kill` kills it, `attach` asks for descriptors of its streams, `end_input` closes its stdin, and
+    `kill` kills it, `attach` asks for a descriptor of its stdin, `end_input` closes its stdin, and
     `acknowledge` makes the spawner drop the ContainerRecord of a container that has ended.
     """
 
@@ -107,6 +107,8 @@ class StartOptions(TypedDict):
     stdin: bool
     # Whether the standard streams are a terminal.
     tty: bool
+    # The most seconds for which the container's output and its exit await the first `subscribe`.
+    hold_s: float
     mounts: Sequence[MountRow]
     # The path /proc/PID of the agent's process. The spawner has its own mount namespace, and uses this path
     # to open hostPath volumes as the agent sees them. It is "" for a rootless agent.
@@ -177,6 +179,8 @@ class ExecuteStreamingRequest(ExecuteRequest):
     streams: StreamSettings
     # Only for a container with DockerSettings, so a spawner that does not know this key never needs it.
     overrides: CommandOverrides | None
+    # Whether the streams are /dev/null instead. Such a command outlives the agent.
+    detached: NotRequired[bool]
 
 
 class HangUpRequest(TypedDict):
@@ -186,8 +190,15 @@ class HangUpRequest(TypedDict):
     command: str
 
 
+class SubscribeRequest(ContainerRequest):
+    """`subscribe` asks for a pipe with a running container's output from now on, in `output_frames`."""
+
+    # Whether the container's stdin is closed once the agent has closed the pipe, or has died.
+    closes_stdin: bool
+
+
 class SignalRequest(ContainerRequest):
-    """`signal` sends a container's main process its stop signal."""
+    """`signal` sends a container's main process its stop signal. `forward_signal` implies no stop."""
 
     signal: int
 
@@ -337,6 +348,7 @@ class ExecuteOptions(TypedDict):
     # From ExecuteStreamingRequest, and None for the other form.
     streams: StreamSettings | None
     overrides: CommandOverrides | None
+    detached: bool
 
 
 class ReceivedExecute(Envelope, ExecuteRequest, ExecuteOptions):

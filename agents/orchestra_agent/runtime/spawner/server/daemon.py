@@ -308,6 +308,15 @@ class Spawner(state.Serializable):
     def _do_attach(self, request: requests.ContainerRequest) -> replies.Reply:
         return {"ok": True, "given": self._supervisor.processes[request["container"]].attach()}
 
+    def _do_subscribe(self, request: requests.SubscribeRequest) -> replies.SubscribeReply:
+        process = self._supervisor.processes.get(request["container"])
+        if process is None or process.ended or process.log is None:
+            raise ProcessLookupError(errno.ESRCH, f"container {request['container']} has ended")
+        pipe = self._supervisor.outputs.subscribe(process, closes_stdin=request["closes_stdin"])
+        log_end = None if process.held_until else process.log.end
+        self._supervisor.release(process)
+        return {"ok": True, "given": [pipe], "log_end": log_end}
+
     def _do_end_input(self, request: requests.ContainerRequest) -> replies.Reply:
         self._supervisor.processes[request["container"]].close_stdin()
         return {"ok": True}
@@ -320,8 +329,15 @@ class Spawner(state.Serializable):
 
     def _do_signal(self, request: requests.SignalRequest) -> replies.Reply:
         process = self._supervisor.processes[request["container"]]
+        self._supervisor.release(process)
         if process.wait_status is None:
             self._supervisor.stop(process, request["signal"])
+        return {"ok": True}
+
+    def _do_forward_signal(self, request: requests.SignalRequest) -> replies.Reply:
+        process = self._supervisor.processes.get(request["container"])
+        if process is not None and process.wait_status is None:
+            os.kill(process.pid, request["signal"])
         return {"ok": True}
 
     def _do_kill(self, request: requests.ContainerRequest) -> replies.Reply:
@@ -406,13 +422,14 @@ class Spawner(state.Serializable):
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next five keys announce features that older spawners lack.
+            # The next keys announce features that older spawners lack.
             "confines": self.is_isolated,
             "apparmor": True,
             "propagates": True,
             "docker": True,
             "edits": True,
             "huge_pages": True,
+            "subscriptions": True,
             "why_no_users": why_no_user_namespaces,
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
             "stacks_layers": node_rootfs is not None and bool(node_rootfs.image_options),

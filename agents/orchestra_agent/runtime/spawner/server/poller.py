@@ -22,9 +22,16 @@ class Poller:
         self._handlers[fd] = handler
         self._epoll.register(fd, events)
 
+    def is_watched(self, fd: int) -> bool:
+        return fd in self._handlers
+
+    def set_events(self, fd: int, events: int) -> None:
+        """Replaces the epoll events for which the handler is called."""
+        self._epoll.modify(fd, events)
+
     def watch_writable(self, fd: int, wanted: bool) -> None:
         """Sets whether the handler is also called when there is room to write."""
-        self._epoll.modify(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
+        self.set_events(fd, select.EPOLLIN | (select.EPOLLOUT if wanted else 0))
 
     def set_edge_triggered(self, fd: int, wanted: bool) -> None:
         """Makes the descriptor edge-triggered if `wanted`, and otherwise level-triggered.

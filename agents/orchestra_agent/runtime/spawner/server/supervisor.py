@@ -15,12 +15,12 @@ from collections.abc import Callable
 
 from orchestra_agent.runtime.spawner.containers import stdio
 from orchestra_agent.runtime.spawner.containers.forker import Forker
-from orchestra_agent.runtime.spawner.containers.log_capture import Capture
 from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.linux import process_tags
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.server import memory_limits, stop_signals
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
+from orchestra_agent.runtime.spawner.server.container_outputs import ContainerOutputs
 from orchestra_agent.runtime.spawner.server.poller import Poller
 from orchestra_agent.runtime.spawner.state import StatePart
 
@@ -51,7 +51,7 @@ class ProcessSupervisor(StatePart):
     written.
     """
 
-    TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller")
+    TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller", "outputs")
     STATE_FIELDS: ClassVar = {
         "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
     }  # fmt: skip
@@ -67,6 +67,7 @@ class ProcessSupervisor(StatePart):
         self._poller = poller
         self._agent = agent
         self._forker = forker
+        self.outputs = ContainerOutputs(poller)
         # Called when a container with its own PID namespace has started, so that the spawner soon forks a
         # process in advance for the next container.
         self._on_start = on_start
@@ -126,11 +127,7 @@ class ProcessSupervisor(StatePart):
             self._poller.watch(process.status_fd, lambda: self._read_status(process))
         if process.output_fd >= 0:
             self._poller.watch(process.output_fd, lambda: self._read_output(process))
-        for capture in process.captures:
-            self._watch_log(capture)
-
-    def _watch_log(self, capture: Capture) -> None:
-        self._poller.watch(capture.fd, lambda: self._read_log(capture))
+        self.outputs.watch(process)
 
     def _read_status(self, process: SpawnedProcess) -> None:
         """Replies to the agent once the program runs, or could not be run.
@@ -152,6 +149,7 @@ class ProcessSupervisor(StatePart):
             self._watch(process)
         client_fds, process.client_fds = process.client_fds, []
         if process.failure is not None:
+            self.release(process)
             error: replies.ProcessErrorReply = {
                 "ok": False, "container": "" if process.parent_container else process.id, "pod": process.pod,
                 "started_ns": process.started_ns, "stage": process.failure["stage"],
@@ -170,18 +168,17 @@ class ProcessSupervisor(StatePart):
             if process.has_pid_namespace:
                 self._on_start()
 
-    def _read_log(self, capture: Capture) -> None:
-        is_open = capture.read()
-        if is_open or os.isatty(capture.fd):
-            # Keep watching a closed terminal, since it may be opened again: systemd closes /dev/console after
-            # each message. While it is closed, level-triggered epoll would report the hangup in a busy loop.
-            self._poller.set_edge_triggered(capture.fd, wanted=not is_open)
-        else:
-            self._poller.forget(capture.fd)
-
     def _read_output(self, process: SpawnedProcess) -> None:
         if not process.read_output():
             self._poller.forget(process.output_fd)
+
+    def release(self, process: SpawnedProcess) -> None:
+        """Ends a container's wait for its first client. If it has exited meanwhile, it now ends."""
+        if process.held_until:
+            process.held_until = 0.0
+            self.outputs.watch(process)
+            self._check_at = 0.0
+            self._recheck_s = RECHECK_S
 
     # -- stopping and exits ----------------------------------------------------------------------
 
@@ -253,6 +250,7 @@ class ProcessSupervisor(StatePart):
         """Returns the seconds until each time at which `check_ending` or `check_deadlines` has work."""
         now = time.monotonic()
         timeouts = [process.deadline - now for process in self.processes.values() if process.deadline]
+        timeouts += [process.held_until - now for process in self.processes.values() if process.held_until]
         timeouts += self._memory.timeouts(self._memory_limits)
         if self._ending or self._dropped_stop_signals:
             timeouts.append(self._check_at - now)
@@ -271,6 +269,8 @@ class ProcessSupervisor(StatePart):
         for process in list(self.processes.values()):
             if process.deadline and process.deadline <= now and not process.timed_out:
                 process.time_out()
+            if process.held_until <= now:
+                self.release(process)
 
     def check_ending(self) -> None:
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
@@ -302,7 +302,8 @@ class ProcessSupervisor(StatePart):
                 for pid in members:
                     process_tags.kill(pid, process.tag)
                 continue
-            self._finish_container(process)
+            if not process.held_until:
+                self._finish_container(process)
 
     def _members(self, process: SpawnedProcess) -> list[int]:
         """Returns a container's pids: those in its cgroup, or else those that `process_tags` finds."""
@@ -343,11 +344,7 @@ class ProcessSupervisor(StatePart):
         if process.stop_signal:
             # Other processes may have kept running after the main one.
             process.exited_ns = time.time_ns()
-        for capture in process.captures:
-            self._poller.forget(capture.fd)
-            capture.drain()
-            capture.close()
-        process.captures.clear()
+        self.outputs.finish(process)
         process.close_stdin()
         if process.log is not None:
             process.log.close()
@@ -429,6 +426,7 @@ class ProcessSupervisor(StatePart):
         """
         process.killed = True
         process.kill()
+        self.release(process)
         if not process.parent_container:
             # The container's cgroup may be frozen, and under cgroup v1 a frozen process does not die.
             self._forker.cgroups.thaw(process.group)
@@ -454,7 +452,8 @@ class ProcessSupervisor(StatePart):
         process.hang_up(_HANG_UP_MS)
 
     def hang_up_all(self) -> None:
-        """Ends every interactive command, because the agent that had its streams has disconnected."""
+        """Ends all interactive commands and subscriptions, because the agent has disconnected."""
+        self.outputs.unsubscribe_all()
         for process in self.processes.values():
-            if process.interactive:
+            if process.interactive and not process.detached:
                 self.hang_up(process)

@@ -123,9 +123,9 @@ def captured(tmp_path: Path, chunks: list[bytes], bytes_max: int = 1 << 20) -> l
     for chunk in chunks:
         for start in range(0, len(chunk), 60_000):
             os.write(write_fd, chunk[start : start + 60_000])
-            assert capture.read()
+            assert capture.read(lambda _: True)
     os.close(write_fd)
-    capture.drain()
+    capture.drain(lambda _: None)
     capture.close()
     log.close()
     return sorted(tmp_path.iterdir(), key=lambda p: p.name, reverse=True)
