@@ -12,6 +12,7 @@ from orchestra.base import log as logging
 from scripts.benchmarks import (
     autoscaling,
     backups,
+    compose,
     csi_volumes,
     dashboard,
     definitions,
@@ -112,6 +113,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "mesh_agent_idle_mb": mesh.mesh_agent_idle_mb,
     "leader_failover_ms": store.leader_failover_ms,
     "security_cost": security.security_cost,
+    "compose": compose.compose,
     "push_ms": push.push_ms,
     "volume_move_ms": volume_move.volume_move_ms,
     "backup": backups.backup,

@@ -3,9 +3,13 @@
 `prepare` provides the images and changes no object. `Update.apply` then changes the objects.
 """
 
+import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Sequence
+import math
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, Reported
@@ -13,8 +17,10 @@ from orchestra.cli.compose import workloads
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images
 from orchestra.cli.compose.projects import DeployedProject, Workload, namespace_for, services_of
+from orchestra.cli.compose.startup import dependencies_of
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
+from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion import (
     SERVICE_LABEL,
     Conversion,
@@ -38,6 +44,9 @@ if TYPE_CHECKING:
 
 # The dashboard uses the same name, so that each can update what the other has deployed.
 FIELD_MANAGER: Final = "orchestra-compose"
+# The age at which the stored objects are read again. A build may take minutes, in which a Job may finish.
+_STALE_SECONDS: Final = 1.0
+_CONCURRENT_WRITES_MAX: Final = 16
 
 
 class UpdateOptions(NamedTuple):
@@ -95,10 +104,18 @@ class Update:
     # The services to apply. Empty means the whole project, including the removal of obsolete objects.
     services: Sequence[str]
     options: UpdateOptions
+    # When `target.existing` was read, on the monotonic clock.
+    read_at: float = -math.inf
 
     @property
     def objects(self) -> Sequence[ApiObject]:
         return self.conversion.objects_for(self.services) if self.services else self.conversion.objects
+
+    @property
+    def running_before(self) -> set[str]:
+        """The IDs of the containers that were running when the command began."""
+        pods = [obj for obj in self.target.existing or () if isinstance(obj, core.Pod)]
+        return {each.status.containerID for each in list_containers(pods) if each.is_running} - {""}
 
     def plan(self, existing: Sequence[ApiObject]) -> UpdatePlan:
         return plan_update(
@@ -125,8 +142,9 @@ class Update:
 
     async def apply(self, report: Callable[[Change], None], progress: ProgressPrinter) -> None:
         """Applies the objects, and deletes obsolete ones. It does not wait for pods to start."""
-        # A build may have taken minutes, in which a Job may have finished.
-        existing = await read_existing(self.deployed)
+        existing = self.target.existing or ()
+        if time.monotonic() - self.read_at > _STALE_SECONDS:
+            existing = await read_existing(self.deployed)
         stored = {object_key(obj): obj for obj in existing}
         wanted = {object_key(obj) for obj in self.objects}
         deleted = self._deleted_first(existing)
@@ -138,16 +156,28 @@ class Update:
         for obj in deleted:
             if object_key(obj) not in wanted:
                 report(Change(obj, None))
-        for obj in self.objects:
-            before = stored.get(object_key(obj))
-            after = await apply_object(self.deployed.client, obj)
-            if isinstance(after, Workload) and STOPPED in after.metadata.annotations:
-                await workloads.resume(self.deployed, after, keeps_replicas=True)
-            report(Change(before, after))
+        for batch in independent_batches(self.objects):
+            results = await asyncio.gather(*map(self._apply_one, batch), return_exceptions=True)
+            for obj, after in zip(batch, results, strict=True):
+                if not isinstance(after, BaseException):
+                    report(Change(stored.get(object_key(obj)), after))
+            for error in results:
+                if isinstance(error, BaseException):
+                    raise error
         await self.delete_obsolete(report)
+
+    async def _apply_one(self, obj: ApiObject) -> ApiObject:
+        after = await apply_object(self.deployed.client, obj)
+        if isinstance(after, Workload) and STOPPED in after.metadata.annotations:
+            await workloads.resume(self.deployed, after, keeps_replicas=True)
+        return after
 
     async def delete_obsolete(self, report: Callable[[Change], None]) -> None:
         """Deletes the objects that the files do not define and no pod uses, such as replaced ConfigMaps."""
+        # Only pods and workloads keep an obsolete object alive.
+        others = [obj for obj in self.target.existing or () if not isinstance(obj, Workload | core.Pod)]
+        if not self.plan(others).delete_after:
+            return
         for obj in self.plan(await read_existing(self.deployed)).delete_after:
             metadata = obj.metadata
             with contextlib.suppress(NotFound, PreconditionFailed):
@@ -179,6 +209,21 @@ class Update:
         return changes + [Change(obj, None) for obj in (*deleted.values(), *self.plan(existing).delete_after)]
 
 
+def independent_batches(objects: Sequence[ApiObject]) -> Iterator[list[ApiObject]]:
+    """Splits objects that are in the order of applying them into batches for concurrent requests."""
+    for _, of_one_kind in groupby(objects, lambda obj: isinstance(obj, Workload) or kind_of(obj)):
+        batch: list[ApiObject] = []
+        for obj in of_one_kind:
+            # A new pod must not take the old version of a dependency for the one that it waits for.
+            needed = dependencies_of(obj.spec.template) if isinstance(obj, Workload) else []
+            names = {each.metadata.name for each in batch}
+            if len(batch) == _CONCURRENT_WRITES_MAX or any(each.name in names for each in needed):
+                yield batch
+                batch = []
+            batch.append(obj)
+        yield batch
+
+
 async def apply_object(client: "Client", obj: ApiObject) -> ApiObject:
     """Creates or updates one of a project's objects. The files win over changes that were made by hand."""
     return await client.server_apply(obj, force=True, field_manager=FIELD_MANAGER)
@@ -199,11 +244,12 @@ async def prepare(
     services: the services to apply, including the dependencies that are wanted. Empty means all.
     """
     deployed = DeployedProject(client, project.name, namespace_for(session, project.name))
+    read_at = time.monotonic()
     target = await read_target(deployed)
     if target.nodes and not any(map(is_ready, target.nodes)):
         raise OrchestraError("no node of the cluster is ready: see `orchestra status`")
     # This spares the user a long build before an error. The port of a host name may still come from an image.
-    first = convert(project, target)
+    first = convert(project, target, validates=False)
     _raise_errors([note for note in _notes_for(first, services) if EXTENSION not in note.problem.path])
     # Services that share a pod are applied together.
     labels = {first.services[name].label for name in services}
@@ -216,7 +262,7 @@ async def prepare(
     notes = _notes_for(conversion, services)
     _raise_errors(notes)
     session.warn_all(map(str, notes))
-    update = Update(deployed, target, conversion, affected if services else (), options)
+    update = Update(deployed, target, conversion, affected if services else (), options, read_at)
     plan = update.plan(target.existing or ())
     if plan.conflicts:
         raise Reported([*(f"error: {each}" for each in plan.conflicts), "Nothing was changed."])

@@ -32,14 +32,17 @@ class Machine(NamedTuple):
 
 async def read_target(deployed: DeployedProject) -> Target:
     """Returns all facts except those about images. Raises: ApiError."""
-    nodes = await _list_if_allowed(deployed.client, kinds.NODE)
-    default_range = await _get_if_allowed(deployed.client, kinds.SERVICE_CIDR, ranges.KUBERNETES)
+    nodes, default_range, existing = await asyncio.gather(
+        _list_if_allowed(deployed.client, kinds.NODE),
+        _get_if_allowed(deployed.client, kinds.SERVICE_CIDR, ranges.KUBERNETES),
+        read_existing(deployed),
+    )
     domain = default_range.metadata.annotations.get(ranges.DOMAIN, "") if default_range else ""
     return Target(
         namespace=deployed.namespace,
         nodes=nodes,
         local_nodes=find_local_nodes(nodes),
-        existing=await read_existing(deployed),
+        existing=existing,
         files=DiskFiles(),
         cluster_domain=domain or DEFAULT_DOMAIN,
         salt=secrets.token_hex(16),
@@ -55,8 +58,10 @@ async def read_existing(deployed: DeployedProject) -> list[ApiObject]:
         found += await _list_if_allowed(client, kind, f"{NAMESPACE_LABEL}={deployed.namespace}")
     claims = [obj for obj in found if isinstance(obj, storage.PersistentVolumeClaim)]
     known = {obj.metadata.name for obj in found if isinstance(obj, storage.PersistentVolume)}
-    for name in {claim.spec.volumeName for claim in claims} - known - {""}:
-        found.append(await _get_if_allowed(client, kinds.PERSISTENT_VOLUME, name))
+    missing = {claim.spec.volumeName for claim in claims} - known - {""}
+    found += await asyncio.gather(
+        *(_get_if_allowed(client, kinds.PERSISTENT_VOLUME, name) for name in sorted(missing))
+    )
     try:
         found.append(await client.get(kinds.NAMESPACE, "", deployed.namespace))
     except NotFound:

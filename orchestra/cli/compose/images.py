@@ -11,8 +11,9 @@ from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of
 from orchestra.cli.compose.projects import DeployedProject, progress_of
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
-from orchestra.compose.conversion import ImageBuild, ImageFacts, Target, convert, plan_builds
-from orchestra.compose.conversion.builds import image_name
+from orchestra.compose.conversion import ImageBuild, ImageFacts, Target, plan_builds
+from orchestra.compose.conversion.builds import choose_image, image_name
+from orchestra.compose.conversion.context import Context
 from orchestra.compose.project import Project
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
@@ -98,8 +99,8 @@ class _Provider:
         for plan in plan_builds(self._project, services):
             await self._provide_built(plan)
         self._built_references = set(self._references.values())
-        planned = convert(self._project, replace(self._target, references=self._references)).services
-        images = {name: planned[name].image for name in services}
+        planned = Context(self._project, replace(self._target, references=self._references))
+        images = {name: choose_image(planned, name) for name in services}
         if self._nodes.nodes:
             try:
                 await self._provide_all(images)

@@ -29,9 +29,12 @@ _START_ERROR_SECONDS: Final = 3.0
 _PORT_SECONDS: Final = 3.0
 _ROLLING_UPDATE_SECONDS: Final = 600.0
 _NO_PROGRESS_SECONDS: Final = 60.0
-# A new container counts as started once it has run for this long, because most mistakes end it at once.
-_SETTLE_SECONDS: Final = 1.0
-# The same for one that has crashed, which may do so again only after a timeout.
+# A new container counts as started once it has run for a moment, because most mistakes end it at once. On a
+# slow machine that takes longer. So the moment is a share of the time until the container ran, within limits.
+_SETTLE_SHARE: Final = 1 / 4
+_SETTLE_SECONDS_MIN: Final = 0.2
+_SETTLE_SECONDS_MAX: Final = 1.0
+# A container that has crashed may do so again only after a timeout.
 _SETTLE_AFTER_CRASH_SECONDS: Final = 3.0
 # The text of a container that only needs a moment.
 STARTING: Final = "Starting"
@@ -48,7 +51,7 @@ class Status(NamedTuple):
     # None if the state is what the command waits for. Otherwise how long it may last.
     patience: float | None = None
     container: ServiceContainer | None = None
-    # How long a state without patience has to last before it counts.
+    # The least time that a state without patience has to last before it counts.
     settle_seconds: float = 0.0
     # Whether the container has exited against expectation, so that its log shows the cause.
     is_crash: bool = False
@@ -63,6 +66,8 @@ class Expectations(NamedTuple):
     needs_health: bool = False
     # Whether a container may exit with an error, unless another service waits for it.
     tolerates_crashes: bool = False
+    # The IDs of the containers that were running when the command began.
+    running_before: Collection[str] = ()
 
 
 def observe(
@@ -76,9 +81,9 @@ def observe(
         own = [pod for pod in pods if pod.metadata.labels.get(SERVICE_LABEL) == label]
         current = _current_pods(workload, own)
         conditions = awaited.get((kind_of(workload).kind, workload.metadata.name), set())
-        wanted = Expectations(
-            expectations.needs_health or start_order.HEALTHY in conditions,
-            expectations.tolerates_crashes and conditions <= {start_order.STARTED},
+        wanted = expectations._replace(
+            needs_health=expectations.needs_health or start_order.HEALTHY in conditions,
+            tolerates_crashes=expectations.tolerates_crashes and conditions <= {start_order.STARTED},
         )
         for container in list_containers(current):
             status = _status_of(container, workload, wanted, now_seconds)
@@ -208,10 +213,12 @@ def _running_status(
         return status._replace(text="Waiting for its health check", patience=math.inf)
     last_exit = container.last_exit
     has_crashed = last_exit is not None and last_exit.reason != "Restarted"
-    settle_seconds = _SETTLE_AFTER_CRASH_SECONDS if has_crashed else _SETTLE_SECONDS
+    usual_seconds = _SETTLE_SECONDS_MAX if expectations.needs_health else _SETTLE_SECONDS_MIN
+    settle_seconds = _SETTLE_AFTER_CRASH_SECONDS if has_crashed else usual_seconds
+    is_old = not has_crashed and container.status.containerID in expectations.running_before
     # The timestamp has whole seconds, so the container has run for at least this long.
     age = now_seconds - container.status.state.running.startedAt.seconds - 1
-    if health == "healthy" or age > settle_seconds:
+    if health == "healthy" or is_old or age > max(settle_seconds, _SETTLE_SECONDS_MAX):
         return status._replace(text="Healthy" if health == "healthy" else "Running")
     return status._replace(text="Running", settle_seconds=settle_seconds)
 
@@ -303,7 +310,9 @@ def _is_making_progress(status: Status) -> bool:
 class StartupTracker:
     """Remembers since when each state lasts, and so tells a failure from a normal delay."""
 
-    def __init__(self) -> None:
+    def __init__(self, began: float = 0.0) -> None:
+        """`began` is the monotonic time in seconds at which the command started."""
+        self._began = began
         # By subject: the present state, and since when it lasts.
         self._states: dict[str, tuple[object, float]] = {}
         # By subject: when the container has first crashed, unless it has run steadily since.
@@ -334,9 +343,14 @@ class StartupTracker:
                 since = self._crashing_since.setdefault(status.subject, now)
             if status.patience is not None:
                 (verdict.failed if now - since >= status.patience else verdict.pending).append(status)
-            elif now - since >= status.settle_seconds:
+            elif now - since >= self._settle_seconds(status, since):
                 self._crashing_since.pop(status.subject, None)
                 verdict.reached.append(status)
             else:
                 verdict.pending.append(status._replace(text=STARTING))
         return verdict
+
+    def _settle_seconds(self, status: Status, since: float) -> float:
+        if not status.settle_seconds:
+            return 0.0
+        return max(status.settle_seconds, min(_SETTLE_SECONDS_MAX, (since - self._began) * _SETTLE_SHARE))

@@ -153,7 +153,7 @@ async def wait_until_started(
     await wait_for_services(
         update.deployed,
         update.services or list(update.conversion.services),
-        expectations,
+        expectations._replace(running_before=update.running_before),
         progress,
         timeout_seconds=timeout_seconds,
         # With --no-deps, the update lacks dependencies that the pods would otherwise wait for.

@@ -31,7 +31,7 @@ from orchestra.objects.pods import readiness, start_order
 from orchestra.objects.printers.ages import time_ns
 from orchestra.pb import core
 
-_POLL_SECONDS: Final = 0.1
+_POLL_SECONDS: Final = 0.02
 _POLL_SECONDS_MAX: Final = 1.0
 _LOG_LINES: Final = 15
 _LOG_BYTES_MAX: Final = 8 << 10
@@ -54,7 +54,7 @@ async def wait_for_services(
     timeout_seconds: 0 means that only a failure ends the wait.
     ignores_dependencies: the pods do not wait for services other than these.
     """
-    tracker = StartupTracker()
+    tracker = StartupTracker(progress.began)
     began = time.monotonic()
     # The last text that was printed for each subject.
     printed: dict[str, str] = {}

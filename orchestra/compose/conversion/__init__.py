@@ -11,26 +11,30 @@ It is called in this order:
 docs/reference/compose.md describes what each key becomes.
 """
 
-from orchestra.compose.conversion.builds import ImageBuild, plan_builds
-from orchestra.compose.conversion.converter import convert
-from orchestra.compose.conversion.labels import (
-    NAMESPACE_LABEL,
-    PROJECT_LABEL,
-    SERVICE_LABEL,
-    containers_of,
-    label_value,
-    namespace_of,
-)
-from orchestra.compose.conversion.plans import DownPlan, UpdatePlan, plan_down, plan_update
-from orchestra.compose.conversion.result import Conversion, ConvertedService, Level, Note
-from orchestra.compose.conversion.target import (
-    KINDS_IN_NAMESPACE,
-    KINDS_OUTSIDE_NAMESPACE,
-    FileInfo,
-    Files,
-    ImageFacts,
-    Target,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from orchestra.compose.conversion.builds import ImageBuild, plan_builds
+    from orchestra.compose.conversion.converter import convert
+    from orchestra.compose.conversion.labels import (
+        NAMESPACE_LABEL,
+        PROJECT_LABEL,
+        SERVICE_LABEL,
+        containers_of,
+        label_value,
+        namespace_of,
+    )
+    from orchestra.compose.conversion.plans import DownPlan, UpdatePlan, plan_down, plan_update
+    from orchestra.compose.conversion.result import Conversion, ConvertedService, Level, Note
+    from orchestra.compose.conversion.target import (
+        KINDS_IN_NAMESPACE,
+        KINDS_OUTSIDE_NAMESPACE,
+        FileInfo,
+        Files,
+        ImageFacts,
+        Target,
+    )
 
 __all__ = [
     "KINDS_IN_NAMESPACE",
@@ -57,3 +61,15 @@ __all__ = [
     "plan_down",
     "plan_update",
 ]
+# The modules that define those names, the cheapest to import first.
+_MODULES = ("labels", "target", "result", "builds", "plans", "converter")
+
+
+def __getattr__(name: str) -> object:
+    """Imports a public name at its first use, so that `compose ps` does not load the converter."""
+    if name in __all__:
+        for each in _MODULES:
+            module = import_module(f"{__name__}.{each}")
+            if name in vars(module):
+                return vars(module)[name]
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -4,6 +4,7 @@ A `KeyPath`, such as ("services", "web", "ports"), names the key that a note or 
 """
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Final, cast
 
 from orchestra.compose.conversion.labels import (
@@ -76,15 +77,20 @@ class Context:
 
     def deployed_container(self, service: str) -> tuple[core.Container, str] | None:
         """Returns a service's container in its stored workload, and the name that the file gave its image."""
+        return self._deployed_containers.get(service)
+
+    @cached_property
+    def _deployed_containers(self) -> dict[str, tuple[core.Container, str]]:
+        found: dict[str, tuple[core.Container, str]] = {}
         # During an update there may be two workloads. The newer one takes precedence.
         newest_first = sorted(self.own_existing(), key=lambda obj: -obj.metadata.creationTimestamp.seconds)
         for template in filter(None, map(template_of, newest_first)):
             origins = containers_of(template)
             for container in (*template.spec.containers, *template.spec.initContainers):
                 origin = origins.get(container.name)
-                if origin is not None and origin.service == service:
-                    return container, origin.image
-        return None
+                if origin is not None:
+                    found.setdefault(origin.service, (container, origin.image))
+        return found
 
     def labels(self, service_label: str = "") -> dict[str, str]:
         """Returns the labels of the project's objects, or of those of one service."""

@@ -40,8 +40,11 @@ _APPLIED_FIRST: Final = (
 )
 
 
-def convert(project: Project, target: Target) -> Conversion:
-    """Converts a project. Problems are returned as notes, never raised. Equal inputs give equal objects."""
+def convert(project: Project, target: Target, *, validates: bool = True) -> Conversion:
+    """Converts a project. Problems are returned as notes, never raised. Equal inputs give equal objects.
+
+    validates: also reports what the API server would refuse.
+    """
     context = Context(project, target)
     if context.existing(kinds.NAMESPACE, context.namespace) is None:
         # It has no label of the project, so that nothing deletes it together with the claims in it.
@@ -69,7 +72,7 @@ def convert(project: Project, target: Target) -> Conversion:
 
     _check_ownership(context)
     # After an error, validation would only report its consequences.
-    if all(note.level is not Level.ERROR for note in context.notes):
+    if validates and all(note.level is not Level.ERROR for note in context.notes):
         _validate(context)
     objects = sorted((obj for obj, _ in context.objects.values()), key=_apply_order)
     notes = sorted(context.notes, key=lambda note: (note.problem.location, str(note)))

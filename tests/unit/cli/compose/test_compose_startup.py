@@ -2,6 +2,7 @@
 
 import pytest
 
+from orchestra.cli.compose.deploying import independent_batches
 from orchestra.cli.compose.facts import Machine, is_on_machine
 from orchestra.cli.compose.node_images import reference_for_digest
 from orchestra.cli.compose.projects import Workload
@@ -83,6 +84,33 @@ def test_a_container_has_started_once_it_has_run_for_a_moment():
     assert outcome([pod_of("db", "running")]) == (1, [])
     assert outcome([pod_of("db", "running", health="Healthy")]) == (0, [])
     assert outcome([pod_of("migrate", "ended", exit_code=0)]) == (0, [])
+
+
+@pytest.mark.parametrize(("started", "settled"), [(0, 0.25), (2, 2.5), (60, 61)])
+def test_that_moment_is_longer_after_a_slow_start(started, settled):
+    tracker = StartupTracker(began=0)
+    statuses = observe([WORKLOADS["migrate"]], [pod_of("migrate", "running")], Expectations(), 100)
+    moments = [started, settled - 0.1, settled]
+    assert [bool(tracker.evaluate(statuses, now).pending) for now in moments] == [True, True, False]
+
+
+def test_a_container_that_ran_before_the_command_has_started_unless_it_has_crashed():
+    steady = pod_of("db", "running")
+    crashed = pod_of("db", "running", exit_code=1, restarts=1)
+    for pod in (steady, crashed):
+        pod.status.containerStatuses[0].containerID = "old"
+    assert outcome([steady], running_before={"old"}) == (0, [])
+    assert outcome([steady], running_before={"other"}) == (1, [])
+    assert outcome([crashed], running_before={"old"}) == (3, [])
+
+
+def test_a_workload_is_applied_after_the_other_objects_and_after_its_dependencies():
+    batches = list(independent_batches(OBJECTS))
+    assert [obj for batch in batches for obj in batch] == OBJECTS
+    names = [{obj.metadata.name for obj in batch} for batch in batches[-2:]]
+    assert "web" in names[1]
+    assert {"db", "migrate"} <= names[0]
+    assert all(isinstance(obj, Workload) for batch in batches[-2:] for obj in batch)
 
 
 def test_health_counts_only_for_those_who_wait_for_it():
