@@ -16,6 +16,9 @@ class DiskFiles:
         found = os.stat(path)
         return FileInfo(found.st_mode, found.st_size)
 
+    def real_path(self, path: str) -> str:
+        return os.path.realpath(path)
+
     def list_folder(self, path: str, count_max: int) -> list[str]:
         with os.scandir(path) as entries:
             return [entry.name for entry in islice(entries, count_max)]

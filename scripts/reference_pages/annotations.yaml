@@ -877,6 +877,21 @@ sections:
       by: "`orchestra compose`"
       means: Identifies the volume or bind mount of the Compose file for which the claim stands.
       see: reference/compose.md
+    orchestra.dev/compose-volume-name:
+      where: annotation of a PersistentVolumeClaim
+      by: "`orchestra compose`"
+      means: The `name` of the Compose volume, by which other projects find the claim.
+      see: reference/compose.md#volumes-that-projects-share
+    orchestra.dev/link-to:
+      where: annotation of a PersistentVolume
+      by: "`orchestra compose`"
+      means: The volume has no data of its own, and gives its claim the files of the named volume.
+      see: reference/compose.md#volumes-that-projects-share
+    orchestra.dev/shared-with:
+      where: annotation of a PersistentVolume
+      by: the leader
+      means: The claims of other namespaces that use the volume's files, which are neither erased nor moved meanwhile.
+      see: reference/compose.md#volumes-that-projects-share
     orchestra.dev/config-hash:
       where: label of a Pod
       by: "`orchestra compose`"

@@ -103,6 +103,7 @@ _UP: Final = _subcommand(
         _PULL,
         *_QUIET_FLAGS,
         _REMOVE_ORPHANS,
+        _switch("reuse-data", "Give bind mounts such as ./data the data that they had in another folder."),
         Flag(
             "scale", "The number of a service's replicas, as SERVICE=NUMBER; may be repeated.", type="array"
         ),

@@ -8,12 +8,13 @@ import contextlib
 import math
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, Reported
 from orchestra.cli.compose import workloads
+from orchestra.cli.compose.data.foreign_claims import read_foreign_claims
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images
 from orchestra.cli.compose.projects import DeployedProject, Workload, namespace_for, services_of
@@ -56,6 +57,8 @@ class UpdateOptions(NamedTuple):
     rerun_completed: bool = False
     # The services whose pods are replaced even if they have not changed.
     recreated: Collection[str] = ()
+    # As in `Target`.
+    reuses_data: bool = False
 
 
 class Change(NamedTuple):
@@ -245,7 +248,8 @@ async def prepare(
     """
     deployed = DeployedProject(client, project.name, namespace_for(session, project.name))
     read_at = time.monotonic()
-    target = await read_target(deployed)
+    target = replace(await read_target(deployed), reuses_data=options.reuses_data)
+    target = replace(target, foreign_claims=await read_foreign_claims(deployed, project, target))
     if target.nodes and not any(map(is_ready, target.nodes)):
         raise OrchestraError("no node of the cluster is ready: see `orchestra status`")
     # This spares the user a long build before an error. The port of a host name may still come from an image.
@@ -255,7 +259,9 @@ async def prepare(
     labels = {first.services[name].label for name in services}
     affected = [name for name, each in first.services.items() if not services or each.label in labels]
     try:
-        target = await provide_images(session, deployed, project, target, affected, images, progress)
+        target = await provide_images(
+            session, deployed, project, target, affected, images, progress, options.recreated
+        )
     finally:
         progress.clear()
     conversion = convert(project, target)

@@ -44,6 +44,7 @@ async def read_target(deployed: DeployedProject) -> Target:
         local_nodes=find_local_nodes(nodes),
         existing=existing,
         files=DiskFiles(),
+        host_name=socket.gethostname(),
         cluster_domain=domain or DEFAULT_DOMAIN,
         salt=secrets.token_hex(16),
     )

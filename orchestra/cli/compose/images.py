@@ -1,19 +1,20 @@
 """Provides the images of a Compose project before it is applied: it builds, finds or pulls each of them."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from orchestra.base.errors import Forbidden, Reported
-from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of, reference_for_digest
+from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of
 from orchestra.cli.compose.projects import DeployedProject, progress_of
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.compose.conversion import ImageBuild, ImageFacts, Target, plan_builds
 from orchestra.compose.conversion.builds import choose_image, image_name
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.pinning import pin_images
 from orchestra.compose.project import Project
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import parse_reference
@@ -21,6 +22,9 @@ from orchestra.pb import images_v1_pb2 as pb
 
 if TYPE_CHECKING:
     from orchestra.cli.compose.builds import Builds
+
+# The values of `pull_policy` that name an interval begin like this.
+_INTERVAL_POLICIES: Final = ("daily", "weekly", "every_", "refresh")
 
 
 class ImagePolicy(NamedTuple):
@@ -43,14 +47,16 @@ async def provide_images(
     services: Sequence[str],
     policy: ImagePolicy,
     progress: ProgressPrinter,
+    recreated: Collection[str] = (),
 ) -> Target:
     """Provides the images of these services. Returns the target with their references and facts.
 
-    Raises: OrchestraError.
+    A service that `target.references` has already runs that image of the masters' registry. `recreated` is
+    that of `pin_images`. Raises: OrchestraError.
     """
     async with AsyncExitStack() as stack:
         provider = _Provider(session, deployed, project, target, policy, progress, stack)
-        return await provider.provide(services)
+        return await provider.provide(services, recreated)
 
 
 def check_image_names(project: Project, services: Sequence[str]) -> None:
@@ -86,19 +92,23 @@ class _Provider:
         self._nodes = NodeImages(deployed, target, self._pull_progress)
         self._opened_builds: Builds | None = None
         # The results, as in `Target`.
-        self._references: dict[str, str] = {}
+        self._references = dict(target.references)
         self._facts: dict[str, ImageFacts] = {}
-        self._built_references: set[str] = set()
+        # The references that were given or built, which no pull replaces.
+        self._stored_references: set[str] = set()
+        # By service, for `pin_images`.
+        self._digests: dict[str, str] = {}
         # The digests that supersede those which `compose pull` has recorded, by the image's name.
         self._newer_digests: dict[str, str] = {}
         # Services with the same image share a pull.
         self._pulls: dict[str, asyncio.Future[pb.Image]] = {}
 
-    async def provide(self, services: Sequence[str]) -> Target:
+    async def provide(self, services: Sequence[str], recreated: Collection[str]) -> Target:
         check_image_names(self._project, services)
         for plan in plan_builds(self._project, services):
-            await self._provide_built(plan)
-        self._built_references = set(self._references.values())
+            if plan.service not in self._target.references:
+                await self._provide_built(plan)
+        self._stored_references = set(self._references.values())
         planned = Context(self._project, replace(self._target, references=self._references))
         images = {name: choose_image(planned, name) for name in services}
         if self._nodes.nodes:
@@ -110,7 +120,8 @@ class _Provider:
             self._warn_of_unknown_images("you may not list the nodes, or none is ready")
         # An update of some services keeps the record, from which the next one would take the older image.
         await self._nodes.record_digests(self._newer_digests)
-        return replace(self._target, references=self._references, images=self._facts)
+        target = replace(self._target, references=self._references, images=self._facts)
+        return pin_images(self._project, target, self._digests, recreated)
 
     def _warn_of_unknown_images(self, reason: str) -> None:
         self._session.warn(f"warning: {reason}, so only the volumes that the file names outlast an update")
@@ -180,15 +191,15 @@ class _Provider:
     async def _provide_on_node(self, service: str, planned: str) -> None:
         """Makes sure that a node has a service's image. `planned` is its reference unless it is updated."""
         name = image_name(self._project, service)
-        if planned in self._built_references:
+        if planned in self._stored_references:
             image = await self._nodes.find(service, planned)
             if image is None and not self._policy.is_dry_run:
                 image = await self._nodes.pull(service, planned)
         else:
-            image, digest = await self._find_or_pull(service, name, planned)
-            if digest:
-                planned = reference_for_digest(name, digest, planned, self._nodes.containers(service))
-                self._references[service] = planned
+            image = await self._find_or_pull(service, name, planned)
+            if image is not None and "@" not in name and _is_version_of(name, image.id):
+                self._digests[service] = digest_of(image.id)
+                planned = f"{name}@{digest_of(image.id)}"
         if image is not None:
             self._remember(planned, image)
 
@@ -197,30 +208,40 @@ class _Provider:
             return self._policy.pull
         return self._project.model["services"][service].get("pull_policy", "missing")
 
-    async def _find_or_pull(self, service: str, name: str, planned: str) -> tuple[pb.Image | None, str]:
-        """Returns an image, and its tag's newest digest, which is "" if no registry was asked."""
+    async def _find_or_pull(self, service: str, name: str, planned: str) -> pb.Image | None:
+        """Returns the image that a service is to run. It is None only in a dry run."""
         pull_policy = self._pull_policy(service)
-        digest = "" if "@" in name else self._nodes.recorded_digests().get(name, "")
-        wanted = f"{name}@{digest}" if digest else planned
+        recorded = "" if "@" in name else self._nodes.recorded_digests().get(name, "")
+        wanted = f"{name}@{recorded}" if recorded else self._present_version(service, name, planned)
         image = await self._nodes.find(service, wanted)
+        if not recorded and len(self._target.nodes) == 1 and _is_version_of(name, wanted):
+            # As in Docker, this takes what another project has pulled. Among several nodes, the tag of one
+            # may be older than the version that runs.
+            image = await self._nodes.find(service, name) or image
         if self._policy.is_dry_run:
-            return image, digest
-        if pull_policy == "always":
-            image = await self._pull(service, name)
-            if digest:
-                self._newer_digests[name] = digest_of(image.id)
-            return image, digest_of(image.id)
+            return image
         if image is None and pull_policy == "never":
             raise PullFailure("no node has it, and the pull policy is never")
-        if image is None:
-            return await self._pull(service, wanted), digest
-        if _is_from_masters(name, image):
-            # Asking the masters is cheap, and notices a tag that `orchestra push` has moved. If they have
-            # dropped the tag, the node's image stays in use.
+        if image is None and pull_policy != "always" and wanted != name:
+            # The registry may have dropped that version.
+            with suppress(PullFailure):
+                image = await self._pull(service, wanted)
+        if image is None or pull_policy == "always":
+            image = await self._pull(service, name)
+        elif _is_from_masters(name, image) or pull_policy.startswith(_INTERVAL_POLICIES):
+            # Asking the masters is cheap, and notices a tag that `orchestra push` has moved. If the registry
+            # has dropped the tag or does not answer, the node's image stays in use.
             with suppress(PullFailure):
                 image = await self._pull(service, name, is_quiet=True)
-                digest = digest_of(image.id)
-        return image, digest
+        if recorded not in ("", digest_of(image.id)):
+            self._newer_digests[name] = digest_of(image.id)
+        return image
+
+    def _present_version(self, service: str, name: str, planned: str) -> str:
+        """Returns `planned`, with the digest that the containers run if they were deployed without one."""
+        containers = [each for each in self._nodes.containers(service) if each.spec.image == name]
+        running = {digest_of(each.status.imageID) for each in containers} - {""}
+        return f"{name}@{min(running)}" if "@" not in planned and len(running) == 1 else planned
 
     async def _pull(self, service: str, reference: str, *, is_quiet: bool = False) -> pb.Image:
         async def pull() -> pb.Image:
@@ -235,7 +256,7 @@ class _Provider:
 
     async def _import_local(self, service: str) -> bool:
         """Takes an image that no registry has from the user's docker or podman, if one of them has it."""
-        if self._pull_policy(service) == "always" or self._references.get(service) in self._built_references:
+        if self._pull_policy(service) == "always" or self._references.get(service) in self._stored_references:
             # The builder's copy may be older than the image that is wanted, and than the one that runs.
             return False
         name = image_name(self._project, service)
@@ -254,6 +275,11 @@ class _Provider:
             )
 
 
+def _is_version_of(name: str, reference: str) -> bool:
+    """Whether a reference has the repository of `name`, which a copy of a local image may not."""
+    return parse_reference(name).qualified().name == parse_reference(reference).qualified().name
+
+
 def _is_from_masters(name: str, image: pb.Image) -> bool:
     """Whether a node has got the image of this name from the masters' registry."""
-    return not parse_reference(name).host and not parse_reference(image.id).host
+    return not parse_reference(name).host and parse_reference(image.id).name == parse_reference(name).name

@@ -3,6 +3,7 @@
 import asyncio
 import os
 from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
@@ -69,7 +70,7 @@ async def plan_removal(
     plan = plan_down(
         deployed.name, deployed.namespace, existing, services=services, volumes=volumes, project=project
     )
-    return DownPlan([one_offs, *plan.stages], plan.kept_claims) if one_offs else plan
+    return replace(plan, stages=[one_offs, *plan.stages]) if one_offs else plan
 
 
 async def remove(
@@ -98,7 +99,16 @@ async def remove(
 def describe_kept(deployed: DeployedProject, plan: DownPlan, *, volumes: bool) -> str:
     names = ", ".join(claim.metadata.name for claim in plan.kept_claims)
     if volumes:
-        return f"Kept, since they hold bind mounts, are external, are in use or are not in the files: {names}"
+        lines = [
+            f"Kept, since they hold bind mounts, are external, are in use or are not in the files: {names}"
+        ]
+        for name, sharers in plan.shared_claims.items():
+            for namespace, _, claim in (each.partition("/") for each in sharers):
+                lines.append(
+                    f"A project in the namespace {namespace} shares {name}. To end that: "
+                    f"`orchestra delete pvc {claim} -n {namespace}`"
+                )
+        return "\n".join(lines)
     return f"Kept the volumes: {names}. `{deployed.command} down --volumes` deletes them"
 
 

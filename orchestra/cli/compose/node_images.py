@@ -3,9 +3,9 @@
 As in Docker, images are pulled before any container is replaced, so that a wrong tag leaves the running
 version alone. A node also knows an image's VOLUMEs without asking a registry, so `up` works offline.
 
-A pod that names a tag is not replaced when the tag moves. So `compose pull` records the new digests in a
-ConfigMap of the project. The next `up` puts them into the workloads, and deletes that ConfigMap along with
-all other objects that the files do not define.
+A workload names its image by digest, and keeps it when the tag moves. So `compose pull` records the new
+digests in a ConfigMap of the project. The next `up` puts them into the workloads, and deletes that ConfigMap
+along with all other objects that the files do not define.
 """
 
 import asyncio
@@ -71,7 +71,8 @@ class NodeImages:
 
     async def find(self, service: str, image: str) -> pb.Image | None:
         """Returns the image if a node has it."""
-        names = set(parse_reference(image).names_on_nodes())
+        # As on the node, the masters' image of a name takes precedence over that of Docker Hub.
+        names = parse_reference(image).names_on_nodes()
         # A node's status lists only its largest images, and only after a delay.
         for node in (*self._nodes_with(service, image), *(each.metadata.name for each in self.nodes[:1])):
             if node not in self._listings:
@@ -80,9 +81,9 @@ class NodeImages:
                 listed = await self._listings[node]
             except Unavailable:
                 continue
-            for each in listed:
-                if names & {each.id, *each.names}:
-                    return each
+            matches = [each for name in names for each in listed if name in (each.id, *each.names)]
+            if matches:
+                return matches[0]
         return None
 
     async def pull(self, service: str, image: str) -> pb.Image:
@@ -159,15 +160,3 @@ class NodeImages:
 def digest_of(image_id: str) -> str:
     """Returns the digest in REPOSITORY@DIGEST, or "" if the text has none."""
     return image_id.partition("@")[2]
-
-
-def reference_for_digest(name: str, digest: str, planned: str, containers: Sequence[ServiceContainer]) -> str:
-    """Returns the reference with which a service runs the image that its tag names at present.
-
-    name: the image in the Compose file. planned: the reference that the service would otherwise get.
-    The tag stays alone if no container runs another digest, so that an unchanged image replaces nothing.
-    """
-    if "@" in name:
-        return name
-    running = {digest_of(each.status.imageID) for each in containers if each.image == name} - {""}
-    return f"{name}@{digest}" if "@" in planned or running - {digest} else name

@@ -79,6 +79,7 @@ async def run_up(session: Session) -> int:
         options=UpdateOptions(
             remove_orphans=options.remove_orphans,
             rerun_completed=True,
+            reuses_data=options.reuse_data,
             recreated=(named or list(defined)) if options.force_recreate else (),
         ),
     )

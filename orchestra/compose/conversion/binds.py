@@ -3,7 +3,7 @@
 | The source                                  | It becomes                                              |
 |---------------------------------------------|---------------------------------------------------------|
 | is the same on all machines: /etc/localtime | a hostPath on any node                                  |
-| has a stored location (see `locations.py`)  | what it was before                                      |
+| has a stored location (see `locations.py`)  | what it was before, if that is this project's           |
 | is on this machine, which is a node         | a hostPath, and the pod is pinned to this machine       |
 | is relative, and is configuration           | a read-only copy in a ConfigMap or a Secret             |
 | is relative, and is a data folder           | a PersistentVolumeClaim                                 |
@@ -19,8 +19,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
+from orchestra.compose.conversion.builds import image_name
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data import folders
+from orchestra.compose.conversion.data.ownership import check_ownership, stays_in_other_folder
 from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.files import CannotCopy, Content, looks_secret, read_content
 from orchestra.compose.conversion.groups import Group, Member
@@ -45,9 +48,6 @@ _FILE_NAME: Final = re.compile(
     r"|sqlite3?)|Caddyfile",
     re.I,
 )
-# These stand in for a file's type if the path does not exist, or if this user may not examine it.
-_MISSING: Final = -1
-_UNKNOWN_TYPE: Final = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +160,7 @@ class Binds:
             if f"folder:{name}" in self._claims.stored:
                 return self._claim(mount, name, name)
         elif stored.claim_folder:
+            self._check_ownership(mount, stored)
             return self._claim(mount, name, stored.claim_folder)
         local_nodes = self._local_nodes_for(mount.group)
         if stored is not None and set(stored.nodes).isdisjoint(local_nodes):
@@ -167,6 +168,7 @@ class Binds:
                 self._context.info(mount.path, f"{stored.path} on the node {stored.nodes[0]} is not used")
                 return self._copy(mount, name)
             if self._still_applies(mount.group, stored, mount.path):
+                self._check_ownership(mount, stored)
                 return self._stay(mount, stored)
         if local_nodes and not self._needs_copy_on_each_node(mount, name):
             return self._on_this_machine(mount, name, stored)
@@ -176,15 +178,29 @@ class Binds:
             return self._copy(mount, name)
         return self._claim(mount, name, self._outermost_data_folder(name))
 
+    def _use(self, mount: BindMount) -> folders.Use:
+        image = image_name(self._context.project, mount.member.name)
+        return folders.Use(mount.member.name, mount.target, folders.program_of(image))
+
+    def _check_ownership(self, mount: BindMount, stored: DataLocation) -> None:
+        uses = [self._use(each) for each in self._mounts[stored.source]]
+        check_ownership(self._context, self._locations, stored, uses, mount.path)
+
+    def _located(self, mount: BindMount, location: DataLocation) -> DataLocation:
+        """Returns a location as that of this mount, and of the present folder."""
+        service, target, program = self._use(mount)
+        known = folders.with_folder(self._locations.folders_of(location), self._locations.folder)
+        is_absolute = location.source.startswith("/")
+        return replace(
+            location, service=service, target=target, program=program, folders=() if is_absolute else known
+        )
+
     def _report_changed_source(self, mount: BindMount, name: str) -> None:
         """Warns if a mount had another source, as `$HOME/data` has on another machine."""
         for old in self._locations.stored:
             is_visible_here = not set(old.nodes).isdisjoint(self._context.target.local_nodes)
             if (old.service, old.target) == (mount.member.name, mount.target) and not is_visible_here:
-                place = (
-                    f"{old.path} on the node {old.nodes[0]}" if old.nodes else f"the claim of {old.source}"
-                )
-                self._context.warn(mount.path, f"was {place}, and nothing is moved from there to {name}")
+                self._context.warn(mount.path, f"was {old.place}, and nothing is moved from there to {name}")
 
     def pin_resource(self, group: Group, member: Member, name: str, path: KeyPath) -> None:
         """Keeps a pod with something that only one machine has, such as a USB device or an IP address."""
@@ -236,9 +252,7 @@ class Binds:
             )
         else:
             self._context.info(mount.path, message)
-        self._locations.pin(
-            mount.group, replace(stored, service=mount.member.name, target=mount.target), mount.path
-        )
+        self._locations.pin(mount.group, self._located(mount, stored), mount.path)
         return HostPath(stored.path, stored.path_type)
 
     def _on_a_node(self, mount: BindMount, name: str) -> HostPath:
@@ -255,10 +269,19 @@ class Binds:
         context = self._context
         nodes = self._local_nodes_for(mount.group)
         if stored is not None and not set(stored.nodes).isdisjoint(nodes):
-            if stored.path != mount.source and self._is_empty(name) and self._exists(stored.path):
-                # This is a second checkout of the project. A project that was moved has its data with it.
+            is_other = folders.real_path(context, stored.path) != folders.real_path(context, mount.source)
+            # A project that was moved has its data with it.
+            lacks_data = is_other and self._is_empty(name) and self._exists(stored.path)
+            if lacks_data and stays_in_other_folder(
+                context,
+                self._locations,
+                stored,
+                self._use(mount),
+                mount.path,
+                is_writable=not mount.read_only,
+            ):
                 return self._stay(mount, stored)
-            if stored.path != mount.source:
+            if is_other:
                 message = f"is {mount.source} from now on, and was {stored.path}"
                 if not mount.read_only and self._exists(stored.path):
                     context.warn(mount.path, f"{message}, whose files are not moved")
@@ -278,7 +301,7 @@ class Binds:
                 return None
             # With a type, the pod waits while the path is missing, for example until its disk is mounted.
             path_type = {stat.S_IFDIR: "Directory", stat.S_IFREG: "File"}.get(
-                self._file_type(mount.source), ""
+                folders.file_type(context, mount.source), ""
             )
         elif not self._exists(mount.source) and self._is_file(name):
             context.warn(
@@ -290,7 +313,7 @@ class Binds:
             context.info(
                 mount.member.path("volumes"), f"runs on {nodes[0]}, this machine, which has its bind mounts"
             )
-        location = DataLocation(mount.member.name, name, mount.source, nodes, path_type, target=mount.target)
+        location = self._located(mount, DataLocation(mount.member.name, name, mount.source, nodes, path_type))
         self._locations.pin(mount.group, location, mount.path)
         return HostPath(mount.source, path_type)
 
@@ -332,7 +355,7 @@ class Binds:
         identity = f"folder:{folder}"
         claim = self._claims.ensure(identity, folder if folder.strip("./") else "project", mount.path)
         self._locations.record(
-            DataLocation(mount.member.name, name, claim_folder=folder, target=mount.target)
+            self._located(mount, DataLocation(mount.member.name, name, claim_folder=folder))
         )
         is_pasted = context.target.files is None
         if identity in self._claims.stored:
@@ -396,7 +419,7 @@ class Binds:
         """Whether a source is something other than a folder. For a missing source, its name decides."""
         source = self._mounts[name][0].source
         if self._exists(source):
-            return self._file_type(source) not in (stat.S_IFDIR, _UNKNOWN_TYPE)
+            return folders.file_type(self._context, source) not in (stat.S_IFDIR, folders.UNKNOWN_TYPE)
         return _FILE_NAME.fullmatch(posixpath.basename(name)) is not None
 
     def _is_empty(self, name: str) -> bool:
@@ -415,17 +438,7 @@ class Binds:
         return self._contents.get(name)
 
     def _exists(self, path: str) -> bool:
-        return self._file_type(path) != _MISSING
-
-    def _file_type(self, path: str) -> int:
-        """Returns a constant such as S_IFDIR, or _MISSING or _UNKNOWN_TYPE."""
-        files = self._context.target.files
-        try:
-            return _MISSING if files is None else stat.S_IFMT(files.stat(path).mode)
-        except (FileNotFoundError, NotADirectoryError):
-            return _MISSING
-        except OSError:
-            return _UNKNOWN_TYPE
+        return folders.file_type(self._context, path) != folders.MISSING
 
 
 def _socket_advice(member: Member) -> str:

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.sharing import LINK_PREFIX, SharedVolume
+from orchestra.compose.conversion.data.volume_names import IDENTITY, VOLUME_NAME, claim_name, has_own_name
 from orchestra.compose.conversion.extension import EXTENSION, VolumeExtension, volume_extension
 from orchestra.compose.conversion.labels import (
     DATA_LABEL,
@@ -25,8 +27,6 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.pb import storage
 
-# On a claim: its identity.
-IDENTITY: Final = "orchestra.dev/compose-volume"
 # On a claim: the Compose file has chosen its class, so that the class is among the fields that `apply` owns.
 _HAS_CLASS: Final = "orchestra.dev/compose-class"
 # The size of a claim for which the file gives none. It only has to be free on the node's disk when the volume
@@ -59,17 +59,14 @@ class Claims:
         definitions = context.project.model.get("volumes", {})
         for key in definitions:
             if self._has_own_name(key):
-                name = _claim_name(definitions[key]["name"])
+                name = claim_name(definitions[key]["name"])
                 self._names.reserve(f"name:{name}", name)
         for key in sorted(definitions, key=lambda key: (names.dns_1035_label(key) is not None, key)):
             if not self._has_own_name(key):
                 self._names.allocate(f"volume:{key}", key)
 
     def _has_own_name(self, key: str) -> bool:
-        """Whether a volume's name is independent of the project, so that other projects may use it too."""
-        volume = self._context.project.model["volumes"][key]
-        default = f"{self._context.project.name}_{key}"
-        return volume.get("external", False) or volume.get("name", default) != default
+        return has_own_name(self._context.project, key)
 
     def for_volume(self, key: str) -> str:
         """Returns the name of the claim for a top-level volume."""
@@ -84,20 +81,33 @@ class Claims:
                 path, f"would share the claim {name} with {self._docker_names[name]}: give it another `name`"
             )
         stored = context.existing(kinds.PERSISTENT_VOLUME_CLAIM, name)
-        if stored is None and volume.get("external"):
-            report = context.info if context.target.existing is None else context.error
-            report(
-                path,
-                f"needs the PersistentVolumeClaim {name} in the namespace {context.namespace}: create it, "
-                "or remove `external`. Projects share a volume only if `-n` puts them into one namespace",
-            )
-        elif stored is None or context.owns(stored):
-            identity = f"name:{name}" if self._has_own_name(key) else f"volume:{key}"
-            if stored is not None:
-                identity = stored.metadata.annotations.get(IDENTITY, identity)
-            self._add(identity, name, path, extension, volume.get("labels", {}))
-            if volume.get("external"):
-                self.added[name].metadata.labels[DATA_LABEL] = PERMANENT
+        if stored is not None and not context.owns(stored):
+            return name
+        shared = SharedVolume(context, key, extension.namespace)
+        original = None
+        if stored is None:
+            neighbour = shared.claim_in_namespace()
+            if neighbour:
+                return neighbour
+            original = shared.original(has_own_name=self._has_own_name(key))
+            if original is None and shared.is_required:
+                return name
+        elif self._has_own_name(key):
+            shared.report_namesakes(stored)
+        is_added = name in self.added
+        identity = f"name:{name}" if self._has_own_name(key) else f"volume:{key}"
+        if stored is not None:
+            identity = stored.metadata.annotations.get(IDENTITY, identity)
+        self._add(identity, name, path, extension, volume.get("labels", {}))
+        claim = self.added[name]
+        if identity.startswith("name:"):
+            claim.metadata.annotations[VOLUME_NAME] = docker_name
+        if volume.get("external"):
+            claim.metadata.labels[DATA_LABEL] = PERMANENT
+        if original is not None and not is_added:
+            shared.bind(claim, original)
+        elif stored is not None and stored.spec.volumeName.startswith(LINK_PREFIX):
+            claim.spec.CopyFrom(stored.spec)
         return name
 
     def _name_of_volume(self, key: str) -> str:
@@ -107,7 +117,7 @@ class Claims:
         # The name PROJECT_OTHER keeps the volume that the project has created under the key OTHER.
         earlier_key = docker_name.removeprefix(f"{self._context.project.name}_")
         earlier = self.stored.get(f"volume:{earlier_key}") if earlier_key != docker_name else None
-        return _claim_name(docker_name) if earlier is None else earlier.metadata.name
+        return claim_name(docker_name) if earlier is None else earlier.metadata.name
 
     def ensure(
         self,
@@ -214,13 +224,8 @@ def is_deletable_volume(claim: ApiObject, project: Project | None) -> bool:
         docker_name = volume.get("name", f"{project.name}_{key}")
         default_key = docker_name.removeprefix(f"{project.name}_")
         has_default_name = default_key != docker_name and identity == f"volume:{default_key}"
-        if has_default_name or identity == f"name:{_claim_name(docker_name)}":
+        if has_default_name or identity == f"name:{claim_name(docker_name)}":
             matches.append(volume)
-        elif volume.get("external") and claim.metadata.name == _claim_name(docker_name):
+        elif volume.get("external") and claim.metadata.name == claim_name(docker_name):
             return False
     return bool(matches) and not any(volume.get("external") for volume in matches)
-
-
-def _claim_name(volume_name: str) -> str:
-    """Returns the claim's name for a volume with an explicit name. It is the same in every project."""
-    return volume_name if names.dns_subdomain(volume_name) is None else dns_name(volume_name)

@@ -118,7 +118,13 @@ def _set_pull_policy(context: Context, member: Member) -> None:
         pull_policy = "Never"
     elif policy not in ("missing", "if_not_present", "build", "never"):
         pull_policy = "Always"
-        context.info(member.path("pull_policy"), "the registry is asked for a newer image at each start")
+        context.info(member.path("pull_policy"), "the registry is asked for a newer image at each `up`")
+    if "@" in member.container.image:
+        deployed = context.deployed_container(member.name)
+        present = None if deployed is None else (deployed[0].image, deployed[0].imagePullPolicy)
+        # `up` has applied the policy. The container must start offline, and on a node that lacks the image.
+        if present != (member.container.image, pull_policy):
+            pull_policy = "IfNotPresent"
     member.container.imagePullPolicy = pull_policy
 
 

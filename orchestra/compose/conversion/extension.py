@@ -1,7 +1,7 @@
 """Reads and checks `x-orchestra`, the one extension key of Compose files.
 
-On a service it gives host names, a node and its exposure, on a volume a size and a storage class, and on a
-bind mount it says whether the files are copied. A mistake is an error.
+On a service it gives host names, a node and its exposure, on a volume a size, a storage class and a
+namespace, and on a bind mount it says whether the files are copied. A mistake is an error.
 """
 
 from collections.abc import Mapping, Sequence
@@ -41,6 +41,8 @@ class VolumeExtension(NamedTuple):
     # In bytes. 0 means no limit.
     size: int = 0
     storage_class: str = ""
+    # The namespace of the project whose volume of the same name it shares.
+    namespace: str = ""
 
 
 def service_extension(context: Context, service: str) -> ServiceExtension:
@@ -69,7 +71,7 @@ def service_extension(context: Context, service: str) -> ServiceExtension:
 
 def volume_extension(context: Context, volume: Mapping[str, object], parent: KeyPath) -> VolumeExtension:
     path = (*parent, EXTENSION)
-    settings = _settings(context, volume, path, ("size", "class"))
+    settings = _settings(context, volume, path, ("size", "class", "namespace"))
     size = 0
     if "size" in settings:
         try:
@@ -80,7 +82,8 @@ def volume_extension(context: Context, volume: Mapping[str, object], parent: Key
         if size < 1 << 20:
             context.error((*path, "size"), "must be a size of at least 1m, such as 500m or 20g")
             size = 0
-    return VolumeExtension(size, _object_name(context, settings, "class", path))
+    storage_class = _object_name(context, settings, "class", path)
+    return VolumeExtension(size, storage_class, _object_name(context, settings, "namespace", path))
 
 
 def copy_setting(context: Context, mount: Mapping[str, object], parent: KeyPath) -> bool | None:

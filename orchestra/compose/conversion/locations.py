@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import Final
 
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.folders import ProjectFolder, Use, is_listed, present_folder
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, dns_name
 from orchestra.compose.project import KeyPath
@@ -17,6 +18,9 @@ from orchestra.objects import kinds
 from orchestra.pb import core
 
 _KEY: Final = "locations.json"
+# Earlier releases take an unknown field in _KEY for damage, so these fields of a location are stored apart.
+_ORIGINS_KEY: Final = "origins.json"
+_ORIGIN_FIELDS: Final = ("program", "folders")
 
 
 @dataclass(slots=True)
@@ -35,6 +39,21 @@ class DataLocation:
     claim_folder: str = ""
     # The path in the container, by which a changed source is noticed.
     target: str = ""
+    # As in `Use`.
+    program: str = ""
+    # The folders from which it was deployed. It is empty if an earlier release has stored the location.
+    folders: tuple[ProjectFolder, ...] = ()
+
+    @property
+    def use(self) -> Use:
+        return Use(self.service, self.target, self.program)
+
+    @property
+    def place(self) -> str:
+        """Where the data is, for messages."""
+        return (
+            f"{self.path} on the node {self.nodes[0]}" if self.nodes else f"the claim of {self.claim_folder}"
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +72,7 @@ class Locations:
     def __init__(self, context: Context, claim_identities: Collection[str]) -> None:
         self._context = context
         self._name = f"{dns_name(context.project.name)}-data-locations"
+        self.folder = present_folder(context)
         # Once a user has deleted the claim of a folder, that folder is placed as in a new project.
         self.stored = [
             each for each in self._load() if each.nodes or f"folder:{each.claim_folder}" in claim_identities
@@ -67,8 +87,16 @@ class Locations:
             return []
         try:
             entries = [DataLocation(**entry) for entry in json.loads(config_map.data.get(_KEY, ""))]
+            origins = {
+                (each["service"], each["source"]): each
+                for each in json.loads(config_map.data.get(_ORIGINS_KEY, "[]"))
+            }
             for entry in entries:
                 entry.nodes = tuple(entry.nodes)
+                origin = origins.get((entry.service, entry.source))
+                if origin is not None:
+                    entry.program = origin["program"]
+                    entry.folders = tuple(ProjectFolder(*each) for each in origin["folders"])
                 texts = (
                     entry.service,
                     entry.source,
@@ -76,10 +104,12 @@ class Locations:
                     entry.path_type,
                     entry.claim_folder,
                     entry.target,
+                    entry.program,
+                    *(text for folder in entry.folders for text in folder),
                 )
                 if not all(isinstance(text, str) for text in (*texts, *entry.nodes)):
                     raise TypeError("a field is not a string")
-        except (ValueError, TypeError, RecursionError):
+        except (ValueError, TypeError, KeyError, RecursionError):
             self._context.error(
                 ("services",),
                 f"the ConfigMap {self._name}, which says where the bind mounts are, is damaged: "
@@ -92,7 +122,20 @@ class Locations:
     def find(self, service: str, source: str) -> DataLocation | None:
         """Returns the stored location of a source: that of this service, or else that of another."""
         matches = [each for each in self.stored if each.source == source]
-        return next((each for each in matches if each.service == service), matches[0] if matches else None)
+        return min(
+            matches,
+            key=lambda each: (each.service != service, not is_listed(self.folder, each.folders)),
+            default=None,
+        )
+
+    def beside(self, location: DataLocation) -> list[DataLocation]:
+        """Returns the stored locations of all services that have this source in the same place."""
+        place = (location.source, location.path, location.claim_folder)
+        return [each for each in self.stored if (each.source, each.path, each.claim_folder) == place]
+
+    def folders_of(self, location: DataLocation) -> list[ProjectFolder]:
+        """Returns the folders from which a source was deployed to this place."""
+        return list(dict.fromkeys(folder for each in self.beside(location) for folder in each.folders))
 
     def record(self, location: DataLocation) -> None:
         self._current[location.service, location.source] = location
@@ -105,15 +148,22 @@ class Locations:
 
     def add_config_map(self) -> None:
         """Adds the ConfigMap with the locations to the result, if there are any."""
+        placed = [each for _, each in sorted(self._current.items()) if each.nodes or each.claim_folder]
         entries = [
-            {key: value for key, value in asdict(location).items() if value}
-            for _, location in sorted(self._current.items())
-            if location.nodes or location.claim_folder
+            {key: value for key, value in asdict(each).items() if value and key not in _ORIGIN_FIELDS}
+            for each in placed
+        ]
+        origins = [
+            {key: getattr(each, key) for key in ("service", "source", *_ORIGIN_FIELDS)}
+            for each in placed
+            if each.folders
         ]
         if entries:
             config_map = core.ConfigMap(metadata=self._context.metadata(self._name))
             config_map.metadata.labels[DATA_LABEL] = PERMANENT
             config_map.data[_KEY] = _format_entries(entries)
+            if origins:
+                config_map.data[_ORIGINS_KEY] = _format_entries(origins)
             self._context.add(config_map, ("services",))
 
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.sharing import linked_node
 from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.locations import Locations, Pin
@@ -220,6 +221,15 @@ def _choose_node(
         return ""
     preferred: list[str] = []
     for name in claim_names:
+        shared_node = linked_node(context, name)
+        if shared_node:
+            if shared_node not in candidates:
+                context.error(
+                    path,
+                    f"{services} cannot run on {shared_node}, where another project has the volume {name}",
+                )
+                return ""
+            preferred.insert(0, shared_node)
         claim = context.existing(kinds.PERSISTENT_VOLUME_CLAIM, name)
         if claim is None:
             continue

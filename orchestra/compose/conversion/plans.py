@@ -4,14 +4,15 @@ No plan deletes a claim that holds data, except that of `down --volumes`. An *or
 service that the project's files do not define any more.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 from typing import NamedTuple
 
 from orchestra.compose.conversion.binds import is_on_every_machine
 from orchestra.compose.conversion.claims import is_deletable_volume
 from orchestra.compose.conversion.context import object_key
+from orchestra.compose.conversion.data.folders import program_of
 from orchestra.compose.conversion.labels import (
     DATA_LABEL,
     NAMESPACE_LABEL,
@@ -25,6 +26,7 @@ from orchestra.compose.project import Project
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods import references, start_order
+from orchestra.objects.volumes import links
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core, storage
 
@@ -52,6 +54,8 @@ class DownPlan:
     stages: Sequence[Sequence[ApiObject]]
     # The claims that stay.
     kept_claims: Sequence[storage.PersistentVolumeClaim]
+    # By the name of a claim, the claims of other namespaces that share its files, as NAMESPACE/NAME.
+    shared_claims: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 class _Write(NamedTuple):
@@ -154,6 +158,12 @@ def plan_down(
     in_use = {
         name for obj in existing if not is_selected(obj) for name in _used_objects(obj, follow_claims=False)
     }
+    shared = {
+        obj.spec.claimRef.name: links.sharing_claims(obj)
+        for obj in existing
+        if isinstance(obj, storage.PersistentVolume) and links.sharing_claims(obj)
+    }
+    in_use |= {("PersistentVolumeClaim", name) for name in shared}
     others: list[ApiObject] = []
     kept: list[storage.PersistentVolumeClaim] = []
     for obj in objects:
@@ -167,7 +177,7 @@ def plan_down(
         elif isinstance(obj, storage.PersistentVolumeClaim) and is_data:
             kept.append(obj)
     stages = [*_stop_order(workloads), others]
-    return DownPlan([stage for stage in stages if stage], kept)
+    return DownPlan([stage for stage in stages if stage], kept, shared)
 
 
 def _objects_of(project_name: str, namespace: str, existing: Iterable[ApiObject]) -> Iterator[ApiObject]:
@@ -225,7 +235,7 @@ def _writes_of(workload: ApiObject) -> set[_Write]:
         _Write(
             f"{data[mount.name]}/{mount.subPath}".rstrip("/"),
             mount.mountPath,
-            container.image.rpartition("/")[2].partition("@")[0].partition(":")[0],
+            program_of(container.image),
         )
         for container in (*spec.initContainers, *spec.containers)
         for mount in container.volumeMounts

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple, Protocol
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
-from orchestra.pb import core
+from orchestra.pb import core, storage
 
 # `Target.existing` has all objects of these kinds in the project's namespace, whatever their labels.
 KINDS_IN_NAMESPACE: Final[tuple[Kind, ...]] = (
@@ -43,6 +43,9 @@ class Files(Protocol):
 
     def stat(self, path: str) -> FileInfo: ...
 
+    def real_path(self, path: str) -> str:
+        """Returns a path without symbolic links. It need not exist."""
+
     def list_folder(self, path: str, count_max: int) -> list[str]:
         """Returns the names in a folder, but no more than `count_max`."""
 
@@ -62,6 +65,16 @@ class ImageFacts:
     health_test: Sequence[str] = ()
 
 
+class ForeignClaim(NamedTuple):
+    """A claim of a project in another namespace."""
+
+    claim: storage.PersistentVolumeClaim
+    # None if it is not bound yet.
+    volume: storage.PersistentVolume | None
+    # Whether a RoleBinding in either namespace may give someone access to only one of the two.
+    crosses_users: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class Target:
     """Where a project is going to run."""
@@ -72,9 +85,17 @@ class Target:
     nodes: Sequence[core.Node] = ()
     # The names of the nodes that run on the machine that has the project's files.
     local_nodes: Collection[str] = ()
+    # The host name of that machine.
+    host_name: str = ""
+    # The user says that the project's bind mounts keep their stored locations, although its folder is new.
+    reuses_data: bool = False
     # The stored objects of KINDS_IN_NAMESPACE and KINDS_OUTSIDE_NAMESPACE, or None without a cluster. If the
     # caller may read them, it adds the Namespace and the PersistentVolumes of the claims.
     existing: Sequence[ApiObject] | None = None
+    # Those that have the name of one of the project's volumes, or None if the caller cannot look for them.
+    foreign_claims: Sequence[ForeignClaim] | None = ()
+    # The names of the external volumes that the caller is about to fill, so that their claims are created.
+    imported_volumes: Collection[str] = ()
     # None if the project has no files, like a text that is pasted into the dashboard.
     files: Files | None = None
     # By service, the image to run in place of the one in the file: one that was just built, or a digest that

@@ -8,9 +8,11 @@ Such a container keeps these files for all its runs, in the folder `PodDirectory
     layer-IMAGE      the writable layer. IMAGE is a hash of the image's id, so a new image gets a new layer.
     populated-IMAGE  an empty file, once a run with that image has started. Like Docker, later runs then
                      populate no volumes: they would copy from a layer that the program has changed.
+    image            the image as the pod's spec named it at the last start.
     volume-PATH      the anonymous volume for one VOLUME of the image. PATH is a hash of its path.
 """
 
+import contextlib
 import hashlib
 import os
 import resource
@@ -24,7 +26,7 @@ from orchestra.objects.pods.docker_options import UNLIMITED, ContainerOptions
 from orchestra.objects.pods.isolation import is_confined
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
-from orchestra_agent.images.contract import ImageHealthCheck, UnpackedImage, is_pushed_folder
+from orchestra_agent.images.contract import ImageHealthCheck, Images, UnpackedImage, is_pushed_folder
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pod_model.lifecycle.health import HealthCheck, merged_check
@@ -70,6 +72,21 @@ class DockerStart:
         is_init = any(each.name == self._container.name for each in self._pod.spec.initContainers)
         has_readiness = not is_init or self._container.restartPolicy == "Always"
         return has_readiness and not self._container.HasField("readinessProbe")
+
+    def earlier_image(self, images: Images, last_reference: str) -> str:
+        """Returns the id of the image that the container has run before, or "" if it is to get a new one.
+
+        As in Docker, a container keeps its image when the tag moves. `last_reference` is the image in the
+        container's state, which stands in for the file that an earlier release has not written.
+        """
+        if not any(self._kept.glob("populated-*")):
+            return ""
+        with contextlib.suppress(FileNotFoundError):
+            last_reference = (self._kept / "image").read_text(errors="replace") or last_reference
+        if last_reference not in ("", self._container.image):
+            return ""
+        listed = (each.id for each in images.list_images())
+        return next((each for each in listed if self._populated_marker(each).exists()), "")
 
     def lacks_health_check(self, images: ContainerImages) -> bool:
         """Whether the image's HEALTHCHECK matters, and the node does not know it."""
@@ -121,7 +138,7 @@ class DockerStart:
             for path in docker_containers.anonymous_volume_paths(self._image.config, mounted)
         ]
         to_populate = [*self._mounts_to_populate(spec), *anonymous]
-        if self._populated_marker(self._image).exists():
+        if self._populated_marker(self._image.id).exists():
             # A volume in memory is empty again after a reboot.
             to_populate = [mount for mount in to_populate if mount.kind == "memory"]
         devices, rules = self._devices()
@@ -147,19 +164,20 @@ class DockerStart:
     def started(self) -> None:
         """Notes that the container's program has started. Raises: OSError."""
         if self._image is not None:
-            self._populated_marker(self._image).touch()
+            self._populated_marker(self._image.id).touch()
+            (self._kept / "image").write_text(self._container.image)
 
     # -- files ---------------------------------------------------------------------------------------
 
-    def _populated_marker(self, image: UnpackedImage) -> Path:
-        return self._kept / f"populated-{_short_hash(image.id)}"
+    def _populated_marker(self, image_id: str) -> Path:
+        return self._kept / f"populated-{_short_hash(image_id)}"
 
     def _prepare_layer(self, image: UnpackedImage) -> Path:
         """Removes the layers of other images, and returns the path of this image's layer."""
         self._kept.mkdir(exist_ok=True)
         layer = self._kept / f"layer-{_short_hash(image.id)}"
         for other in self._kept.glob("populated-*"):
-            if other != self._populated_marker(image):
+            if other != self._populated_marker(image.id):
                 other.unlink()
         for other in self._kept.glob("layer-*"):
             if other != layer:

@@ -78,10 +78,10 @@ class PodImages:
         self._restart_timer: asyncio.TimerHandle | None = None
         # The running pull of each container, with the image that its manifest named when the pull began.
         self._pulls: dict[str, tuple[str, asyncio.Task[ContainerImages]]] = {}
-        # After a restart of the agent, hold the images of the containers that are still running.
+        # After a restart of the agent, hold the images of the containers that run, or may run again.
         for container in state.containers:
             # The volume name "" stands for the container's own image.
-            if container.is_active and context.images is not None:
+            if (container.is_active or state.stage is Stage.RUNNING) and context.images is not None:
                 for volume, image_id in container.image_ids:
                     context.images.hold(image_id, self._holder(container.plan.name, volume))
 
@@ -91,9 +91,16 @@ class PodImages:
         self._holders.add(holder)
         return holder
 
-    async def fetch(self, pod: core.Pod, container: core.Container, run: int) -> ContainerImages:
+    async def fetch(
+        self,
+        pod: core.Pod,
+        container: core.Container,
+        run: int,
+        earlier_image: Callable[[Images, str], str] | None = None,
+    ) -> ContainerImages:
         """Returns a container's image and those of the volumes that it mounts, and pulls them if necessary.
 
+        `earlier_image` is that of `DockerStart`.
         Raises: ImageFailure, with the reason PULL_ABANDONED if `update` has cancelled the pull.
         """
         mounted = {mount.name for mount in container.volumeMounts}
@@ -105,6 +112,11 @@ class PodImages:
         if container.image:
             # The container's own image has the empty volume name.
             wanted[""] = (container.image, container.imagePullPolicy)
+        state = self._state.container(container.name)
+        if earlier_image is not None and self._context.images is not None and state is not None:
+            image_id = earlier_image(self._context.images, state.image)
+            if image_id and container.image:
+                wanted[""] = (image_id, "IfNotPresent")
         if self._context.why_no_images:
             # This node can use only a pushed folder, and only as the container's own image. The name of a
             # pushed folder has no registry host. With the setting `ignores_images`, not even that is used.

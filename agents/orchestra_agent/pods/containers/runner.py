@@ -212,7 +212,12 @@ class ContainerRunner:
         if is_ingress_proxy(self.pod):
             # Write the proxy's configuration files first.
             await context.prepare_proxy(self.pod)
-        images = await self._images.fetch(self.pod, self.manifest_of(instruction.container), instruction.run)
+        images = await self._images.fetch(
+            self.pod,
+            self.manifest_of(instruction.container),
+            instruction.run,
+            None if docker is None else docker.earlier_image,
+        )
         if docker is not None:
             if docker.lacks_health_check(images):
                 images = await self._images.with_health_check(

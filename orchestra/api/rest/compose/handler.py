@@ -173,10 +173,11 @@ def parse_request(body: bytes, namespace: str) -> PlanRequest:
 
 
 def _is_image_settings(value: object) -> bool:
-    if not isinstance(value, dict) or value.keys() != ImageSettings.__required_keys__:
+    if not isinstance(value, dict) or value.keys() - {"digest"} != ImageSettings.__required_keys__:
         return False
-    return all(
-        isinstance(items, list) and all(isinstance(item, str) for item in items) for items in value.values()
+    lists = (value[key] for key in ImageSettings.__required_keys__)
+    return isinstance(value.get("digest", ""), str) and all(
+        isinstance(items, list) and all(isinstance(item, str) for item in items) for items in lists
     )
 
 

@@ -72,6 +72,7 @@ class ImageReader:
                 volumes=list(image.settings.volumes),
                 ports=list(image.settings.exposed_ports),
                 health_test=list(image.settings.health_test),
+                digest=parse_reference(image.id).digest,
             )
         headers = (("content-type", "application/json"), ("cache-control", "no-store"))
         return HttpResponse(200, headers, json.dumps(settings).encode())

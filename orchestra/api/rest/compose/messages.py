@@ -13,11 +13,12 @@ from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 
 class ImageSettings(TypedDict):
-    """The response of POST /compose/v1/image. It has the fields of the conversion's `ImageFacts`."""
+    """The response of POST /compose/v1/image. It has the fields of `ImageFacts`, and the image's digest."""
 
     volumes: list[str]
     ports: list[str]
     health_test: list[str]
+    digest: NotRequired[str]
 
 
 class PlanRequest(NamedTuple):

@@ -10,7 +10,7 @@ import os
 import pickle
 import secrets
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -18,6 +18,7 @@ from orchestra.api.rest.compose.messages import ClusterFacts, Plan, PlanNote, Pl
 from orchestra.compose import conversion
 from orchestra.compose.conversion import Level
 from orchestra.compose.conversion.context import object_key
+from orchestra.compose.conversion.data.pinning import pin_images
 from orchestra.compose.conversion.stopping import STOPPED, resume_patch
 from orchestra.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, load_project
 from orchestra.compose.project import ComposeError, Problem, Project, render_key_path
@@ -88,8 +89,9 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
         namespace=request.namespace,
         nodes=[obj for obj in objects if isinstance(obj, core.Node)],
         existing=existing,
+        foreign_claims=None,
         images={
-            reference: conversion.ImageFacts(**settings)
+            reference: conversion.ImageFacts(settings["volumes"], settings["ports"], settings["health_test"])
             for reference, settings in request.images.items()
             if settings is not None
         },
@@ -99,6 +101,10 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     if request.salt:
         target = replace(target, salt=request.salt)
     converted = conversion.convert(project, target)
+    # The browser reads the images by these references.
+    references = {name: service.image for name, service in converted.services.items()}
+    if request.images:
+        converted = conversion.convert(project, _with_pinned_images(project, request, target, references))
     notes = _notes(Level.WARNING, project.warnings)
     for note in converted.notes:
         notes += _notes(note.level, [note.problem])
@@ -122,8 +128,24 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     result["delete_before"] = [_deletion(obj) for obj in update.delete_before]
     result["apply"] = [_application(obj, remaining.get(object_key(obj))) for obj in converted.objects]
     result["delete_after"] = [_deletion(obj) for obj in update.delete_after]
-    _report_unknown_images(result, project, converted, request, existing)
+    _report_unknown_images(result, project, converted, request, existing, references)
     return result
+
+
+def _with_pinned_images(
+    project: Project, request: PlanRequest, target: conversion.Target, references: Mapping[str, str]
+) -> conversion.Target:
+    """Pins the services whose images the browser has read, unless each new pod is to pull the newest one."""
+    digests = {}
+    facts = dict(target.images)
+    for name, reference in references.items():
+        settings = request.images.get(reference)
+        policy = project.model["services"][name].get("pull_policy", "missing")
+        is_kept = policy in ("missing", "if_not_present", "never")
+        if settings is not None and settings.get("digest") and is_kept and "@" not in reference:
+            digests[name] = settings["digest"]
+            facts[f"{reference}@{digests[name]}"] = facts[reference]
+    return pin_images(project, replace(target, images=facts), digests)
 
 
 def _report_unknown_images(
@@ -132,6 +154,7 @@ def _report_unknown_images(
     converted: conversion.Conversion,
     request: PlanRequest,
     existing: Iterable[ApiObject],
+    references: Mapping[str, str],
 ) -> None:
     """Lists the images that the browser has yet to read, and adds a note for each that cannot be read."""
     stored_labels = {obj.metadata.labels.get(conversion.SERVICE_LABEL) for obj in existing}
@@ -142,13 +165,14 @@ def _report_unknown_images(
     ]
     unchanged_labels = {obj.metadata.labels[conversion.SERVICE_LABEL] for obj in unchanged}
     for name, service in converted.services.items():
-        if request.images.get(service.image) is not None:
+        reference = references[name]
+        if request.images.get(reference) is not None:
             continue
         # Reading an image may pull it.
         may_pull = project.model["services"][name].get("pull_policy") != "never"
-        if service.image not in request.images and may_pull:
-            if service.image not in result["unread_images"]:
-                result["unread_images"].append(service.image)
+        if reference not in request.images and may_pull:
+            if reference not in result["unread_images"]:
+                result["unread_images"].append(reference)
         elif service.label not in unchanged_labels:
             occasion = "This update deletes" if service.label in stored_labels else "Each update will delete"
             message = (

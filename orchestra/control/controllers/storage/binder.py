@@ -29,7 +29,8 @@ from orchestra.objects.kinds import (
     Kind,
     ObjectT,
 )
-from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class
+from orchestra.objects.volumes import links
+from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class, reservation_key
 from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.snapshots import source_of
 from orchestra.pb import core, storage
@@ -38,6 +39,8 @@ from orchestra.store.volume_caches import VolumeCaches
 
 # The index of the volumes that are being filled with a copy, by the name of their source.
 _BY_SOURCE = "copy-source"
+# The index of the links, by the name of their source.
+_BY_LINK = "link-source"
 
 
 class BinderReconciler:
@@ -56,6 +59,7 @@ class BinderReconciler:
         self._nodes = context.informers.of(NODE)
         self.informers = (*caches.informers, self._nodes)
         caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
+        caches.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [links.source_name(volume)])))
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
         caches.volumes.subscribe(self._volume_changed)
@@ -96,6 +100,8 @@ class BinderReconciler:
         self._enqueue([volume, *self._caches.claims_for(volume.metadata.name)])
         if old is not None and source_of(old):
             self.queue.add(("", source_of(old)))
+        if links.source_name(volume):
+            self.queue.add(("", links.source_name(volume)))
         if volume.spec.claimRef.name:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
         elif new is not None:
@@ -184,7 +190,10 @@ class BinderReconciler:
         claim = await self._claim_of(volume.spec.claimRef)
         copies = self._caches.volumes.by_index(_BY_SOURCE, volume.metadata.name)
         is_being_copied = not all(map(volumes.is_marked_for_erasure, copies))
-        return plan_volume(volume, claim, nodes, self._clock.wall_ns(), is_being_copied=is_being_copied)
+        linked = set(map(reservation_key, self._caches.volumes.by_index(_BY_LINK, volume.metadata.name)))
+        return plan_volume(
+            volume, claim, nodes, self._clock.wall_ns(), is_being_copied=is_being_copied, linked_claims=linked
+        )
 
     async def _claim_of(self, reference: core.ObjectReference) -> storage.PersistentVolumeClaim | None:
         if not (reference.uid and reference.namespace and reference.name):

@@ -4,11 +4,9 @@ import pytest
 
 from orchestra.cli.compose.deploying import independent_batches
 from orchestra.cli.compose.facts import Machine, is_on_machine
-from orchestra.cli.compose.node_images import reference_for_digest
 from orchestra.cli.compose.projects import Workload
 from orchestra.cli.compose.startup import Expectations, StartupTracker, observe
 from orchestra.cli.printing.published_ports import port_lines
-from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion import Target, convert
 from orchestra.compose.loading import MemoryReader, load_project
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
@@ -166,17 +164,6 @@ def test_the_pod_of_an_earlier_version_does_not_count():
     old = pod_of("db", "running", health="Healthy")
     old.metadata.labels[CONFIG_HASH_LABEL] = "earlier"
     assert outcome([old], seconds=100) is None
-
-
-def test_a_tag_gets_a_digest_only_if_that_changes_the_image():
-    pod = pod_of("db", "running")
-    pod.status.containerStatuses[0].imageID = "docker.io/library/db@sha256:old"
-    running = list_containers([pod])
-    assert reference_for_digest("db", "sha256:old", "db", running) == "db"
-    assert reference_for_digest("db", "sha256:new", "db", running) == "db@sha256:new"
-    assert reference_for_digest("db", "sha256:old", "db@sha256:old", running) == "db@sha256:old"
-    assert reference_for_digest("db", "sha256:new", "db@sha256:old", []) == "db@sha256:new"
-    assert reference_for_digest("db:2", "sha256:new", "db:2", running) == "db:2"
 
 
 def test_a_clone_or_a_container_is_not_this_machine():

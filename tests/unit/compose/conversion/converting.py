@@ -22,14 +22,21 @@ HOME = "/home/ann"
 
 
 class MemoryFiles:
-    """Implements `Files`. A value is a file's content, or its content and its permissions."""
+    """Implements `Files`. A value is a file's content, or its content and its permissions.
+
+    A folder whose name ends in `-link` is a symbolic link to the folder without that ending.
+    """
 
     def __init__(self, files: Mapping[str, bytes | tuple[bytes, int]]) -> None:
         self._files = {
             path: each if isinstance(each, tuple) else (each, 0o644) for path, each in files.items()
         }
 
+    def real_path(self, path: str) -> str:
+        return path.replace("-link", "")
+
     def stat(self, path: str) -> FileInfo:
+        path = self.real_path(path)
         if path in self._files:
             content, mode = self._files[path]
             return FileInfo(stat.S_IFREG | mode, len(content))

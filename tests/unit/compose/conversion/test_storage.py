@@ -103,18 +103,6 @@ def test_a_pinned_service_stays_when_the_cluster_grows_and_moves_only_on_request
     assert run(text, after=moved).nodes("app") == ["n3"]
 
 
-@pytest.mark.parametrize(("files", "folder"), [({}, "shop"), ({"data/a": b"a"}, "moved")])
-def test_a_second_checkout_finds_the_data_and_a_moved_project_takes_it_along(
-    files: dict, folder: str
-) -> None:
-    text = service("volumes: ['./data:/data']")
-    first = run(text, local_nodes=["n1"])
-    files = {f"{HOME}/shop/data/a": b"a", **files}
-    second = run(text, files=files, after=first, local_nodes=["n1"], directory=f"{HOME}/moved")
-    assert second.mounts("app") == {"/data": f"host {HOME}/{folder}/data"}
-    assert ("whose files are not moved" in second.notes("warning")) == (folder == "moved")
-
-
 def test_a_missing_file_does_not_become_a_folder_silently() -> None:
     text = service("volumes: ['./app.conf:/app.conf', './data:/data', '/etc/timezone:/etc/timezone:ro']")
     result = run(text, local_nodes=["n1"])

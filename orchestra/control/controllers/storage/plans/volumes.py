@@ -16,7 +16,7 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
-from orchestra.objects.volumes import csi
+from orchestra.objects.volumes import csi, links
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.pb import storage
 
@@ -64,19 +64,30 @@ def plan_volume(
     now_ns: int,
     *,
     is_being_copied: bool = False,
+    linked_claims: Collection[str] = (),
 ) -> BinderStep:
     """Returns the volume's next step, which is at most one write.
 
     `claim` is the claim with the uid in claimRef, or None if there is none. `holders_in_cluster` are the
     volume's holders whose Node objects still exist. `now_ns` is wall time. `is_being_copied` means that a
-    new snapshot or clone still needs the volume's data.
+    new snapshot or clone still needs the volume's data. `linked_claims` are the claims of its links.
     """
     metadata = volume.metadata
     is_provisioned = volumes.is_provisioned(volume)
     is_deleted = metadata.HasField("deletionTimestamp")
     is_protected = volumes.VOLUME_PROTECTION in metadata.finalizers
     has_delete_policy = is_provisioned and volume.spec.persistentVolumeReclaimPolicy == "Delete"
+    if is_provisioned and sorted(linked_claims) != links.sharing_claims(volume):
+        shared = with_annotation(volume, links.SHARED_WITH, ",".join(sorted(linked_claims)))
+        return BinderStep(
+            "update", shared if linked_claims else without_annotations(volume, links.SHARED_WITH)
+        )
+    if links.source_name(volume) and claim is None and volume.spec.claimRef.uid and not is_deleted:
+        return BinderStep("delete", volume)
     if claim is None and has_delete_policy and is_erasing_allowed(volume):
+        if linked_claims and not volumes.is_marked_for_erasure(volume):
+            message = f"the data stays while other claims share it: {', '.join(sorted(linked_claims))}"
+            return _set_phase(volume, "Released", message, now_ns)
         if is_being_copied and not volumes.is_marked_for_erasure(volume):
             return _set_phase(volume, "Released", "the data is erased once it has been copied", now_ns)
         return _erase(volume, holders_in_cluster, now_ns)

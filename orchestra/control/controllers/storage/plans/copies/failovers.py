@@ -27,7 +27,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 )
 from orchestra.control.controllers.storage.plans.copies.replicas import replica_state
 from orchestra.objects.times import format_seconds
-from orchestra.objects.volumes import HOLD
+from orchestra.objects.volumes import HOLD, links
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, Cleanup, Copies, Task
 from orchestra.objects.volumes.failover_readiness import OWED, WHOLE, claim_of
@@ -133,6 +133,8 @@ def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
     node = _replica_node(member)
     if not member.is_replicated:
         return f"its pods also need {member.claim}, whose class is not replicated"
+    if links.sharing_claims(member.volume):
+        return f"claims in other namespaces share the files of {member.claim}"
     if not node:
         return f"{member.claim} has no replica yet"
     if replica_state(member) == OWED:

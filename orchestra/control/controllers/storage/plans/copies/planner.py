@@ -13,12 +13,16 @@ Three rules keep the data safe:
 from orchestra.control.controllers.storage.plans.copies import cleanup, failovers, replicas, tasks
 from orchestra.control.controllers.storage.plans.copies.model import CopyStep, VolumeObserved, Wait
 from orchestra.objects import volumes
-from orchestra.objects.volumes.copies import CONVERT, MOVE, RESTORE
+from orchestra.objects.volumes import links
+from orchestra.objects.volumes.copies import ASKED, CONVERT, MOVE, RESTORE
 
 
 def _plan_task(observed: VolumeObserved) -> CopyStep:
     copies = observed.copies()
     task = copies.task
+    is_new_relocation = task is not None and task.stage == ASKED and task.verb in (MOVE, RESTORE, CONVERT)
+    if is_new_relocation and links.why_fixed(observed.volume):
+        return tasks.give_up(observed, links.why_fixed(observed.volume))
     if task is not None and task.verb == CONVERT:
         from orchestra.control.controllers.storage.plans.copies import conversion
 

@@ -1,0 +1,1 @@
+"""Looks after the data that a project has elsewhere: in other projects, and in Docker."""

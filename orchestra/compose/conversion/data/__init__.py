@@ -1,0 +1,1 @@
+"""Keeps a project with its own data and images, and apart from those of other projects."""

@@ -1,0 +1,77 @@
+"""Pins services to the digests of their images, so that only an update of its own project changes an image.
+
+A pod that names a tag runs whatever the tag means on its node when it starts, and any project can pull it.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+
+from orchestra.compose.conversion.builds import image_name
+from orchestra.compose.conversion.context import Context, object_key
+from orchestra.compose.conversion.converter import convert
+from orchestra.compose.conversion.labels import containers_of
+from orchestra.compose.conversion.target import Target
+from orchestra.compose.project import Project
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
+from orchestra.pb import core
+
+
+def pin_images(
+    project: Project, target: Target, digests: Mapping[str, str], recreated: Collection[str] = ()
+) -> Target:
+    """Returns a target in which each service in `digests` runs that version of its image.
+
+    `target.images` has the facts of these versions under the references NAME@DIGEST. A service that was
+    deployed with a bare tag keeps it if the digest would be the only reason to replace its containers.
+    recreated: the services whose containers are replaced in any case.
+    """
+    context = Context(project, target)
+    pinned = {service: f"{image_name(project, service)}@{digest}" for service, digest in digests.items()}
+    tags = {
+        service: image_name(project, service)
+        for service, digest in digests.items()
+        if service not in recreated and _runs_by_tag(context, service, digest)
+    }
+    facts = {
+        tags[service]: target.images[pinned[service]] for service in tags if pinned[service] in target.images
+    }
+    target = replace(
+        target, references={**target.references, **pinned, **tags}, images={**target.images, **facts}
+    )
+    if not tags:
+        return target
+    trial = convert(project, target, validates=False)
+    stored = {object_key(obj): _config_hash(obj) for obj in context.own_existing()}
+    changed = {
+        (object_key(obj)[0], obj.metadata.name)
+        for obj in trial.objects
+        if _config_hash(obj) != stored.get(object_key(obj))
+    }
+    late = {
+        name: pinned[name]
+        for name in tags
+        if (trial.services[name].kind, trial.services[name].workload) in changed
+    }
+    return replace(target, references={**target.references, **late})
+
+
+def _runs_by_tag(context: Context, service: str, digest: str) -> bool:
+    """Whether a service is deployed without a digest, and has containers, none of which runs another one."""
+    deployed = context.deployed_container(service)
+    if deployed is None or deployed[0].image != image_name(context.project, service):
+        return False
+    running = set()
+    for pod in context.own_existing():
+        if isinstance(pod, core.Pod) and pod.metadata.ownerReferences:
+            statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
+            image_ids = {each.name: each.imageID for each in statuses}
+            names = [name for name, origin in containers_of(pod).items() if origin.service == service]
+            running |= {image_ids.get(name, "").partition("@")[2] for name in names}
+    return bool(running) and running <= {digest, ""}
+
+
+def _config_hash(obj: ApiObject) -> str:
+    template = template_of(obj)
+    return "" if template is None else template.metadata.labels.get(CONFIG_HASH_LABEL, "")

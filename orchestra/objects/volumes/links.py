@@ -1,0 +1,55 @@
+"""Lets claims in several namespaces use the files of one provisioned volume.
+
+A *link* is a PersistentVolume with the path and the node of such a volume, its *source*. It has no data of
+its own, and is deleted with its claim. While a source has links, its data is neither erased, even after its
+own claim is gone, nor moved or replaced. Creating a link takes the permission to create PersistentVolumes,
+with which one can mount any folder of a node anyway.
+"""
+
+from typing import Final
+
+from orchestra.objects import volumes
+from orchestra.pb import storage
+
+# On a link: the name of its source.
+LINK_TO: Final = "orchestra.dev/link-to"
+# On a source: the claims of its links, as NAMESPACE/NAME, sorted and separated by commas.
+SHARED_WITH: Final = "orchestra.dev/shared-with"
+
+
+def source_name(volume: storage.PersistentVolume) -> str:
+    """Returns the name of a link's source, or "" if the volume is no link."""
+    return "" if volumes.is_provisioned(volume) else volume.metadata.annotations.get(LINK_TO, "")
+
+
+def sharing_claims(volume: storage.PersistentVolume) -> list[str]:
+    """Returns the entries of SHARED_WITH."""
+    return [each for each in volume.metadata.annotations.get(SHARED_WITH, "").split(",") if each]
+
+
+def node_of(volume: storage.PersistentVolume) -> str:
+    """Returns the node of a link or of a provisioned volume, or "" for other volumes."""
+    if not source_name(volume):
+        return volumes.node_of(volume)
+    terms = volume.spec.nodeAffinity.required.nodeSelectorTerms
+    return next((name for term in terms for field in term.matchFields for name in field.values), "")
+
+
+def new_link(original: storage.PersistentVolume) -> storage.PersistentVolume:
+    """Returns a link to the data of a provisioned volume or of another link. It lacks a name and a claim."""
+    link = storage.PersistentVolume()
+    link.metadata.annotations[LINK_TO] = source_name(original) or original.metadata.name
+    link.spec.capacity["storage"].CopyFrom(original.spec.capacity["storage"])
+    link.spec.accessModes.append("ReadWriteOnce")
+    link.spec.persistentVolumeReclaimPolicy = "Retain"
+    link.spec.persistentVolumeSource.local.path = volumes.data_path(original)
+    volumes.set_node(link, node_of(original))
+    return link
+
+
+def why_fixed(volume: storage.PersistentVolume) -> str:
+    """Returns why a volume's data must stay in its folder, or "" if it has no links."""
+    claims = sharing_claims(volume)
+    return (
+        f"other claims share its files, and have to be deleted first: {', '.join(claims)}" if claims else ""
+    )
