@@ -16,6 +16,6 @@ def wheel(tmp_path_factory):
     return build_wheel(tmp_path_factory.mktemp("wheel"))
 
 
-@pytest.mark.parametrize("row", ["firewalld", "container"])
+@pytest.mark.parametrize("row", ["firewalld", pytest.param("container", marks=pytest.mark.exhaustive)])
 def test_a_project_is_served_from_the_installation_over_a_reboot_and_nothing_is_left(row, wheel, tmp_path):
     assert run_row(ROWS[row], wheel, tmp_path), (tmp_path / "cluster").read_text()

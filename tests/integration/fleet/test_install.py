@@ -130,8 +130,12 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         first.pi(f"echo {shlex.quote(NOTES)} | orchestra apply -f -")
         await first.until("curl -s http://127.0.0.1/starts", "started")
 
-        said = second.root(f"{ORCHESTRA} install --join {join_string(said)}")
+        join = f"{ORCHESTRA} install --join {join_string(said)}"
+        assert "its own --name" in second.root(f"{join} --name pi1", 1)
+        assert second.traces() == set()
+        said = second.root(join)
         assert "is a node of the cluster" in said
+        assert "only master of pi2" in first.root("orchestra uninstall --yes", 1)
         assert_ready(said)
         await first.until("orchestra image ls 2>&1 | grep -c orchestra-check", "0")
         assert "orchestra-check" not in first.root("orchestra get pods,services,pvc,pv -A")
@@ -237,22 +241,36 @@ async def test_one_machine_is_repaired_moves_goes_offline_and_gets_its_data_back
         assert not [each for each in first.traces() if "orch" in each or "kube" in each]
 
 
+def fleet_command_on(first, machines):
+    """Gives a machine's user a key for the others. Returns `orchestra fleet %s` as that user types it."""
+    first.root(f"install -o pi -m 600 {machines.ssh_config.with_name('key')} /home/pi/key")
+    first.pi("echo IdentityFile /home/pi/key >ssh_config")
+    return f"{VARIABLES.replace(str(CACHE), '/home/pi/cache')} orchestra fleet %s --ssh-config ssh_config"
+
+
+async def test_an_installed_machine_takes_a_second_master_and_manages_both_as_a_fleet(tmp_path):
+    with Machines(tmp_path, 2) as machines:
+        first, second = (Terminal(machines, name) for name in machines.names)
+        first.pi(f"sudo {ORCHESTRA} install")
+        second.root(f"{ORCHESTRA} install --join {first.pi('orchestra token create --role master')}")
+        fleet = fleet_command_on(first, machines)
+        assert "restarting" not in first.pi(fleet % "add pi2")
+        assert first.pi(fleet % "status").count(" ok") == 2
+        assert "node reboot pi1" in first.pi(fleet % "reboot pi1", 1)
+        second.root("orchestra uninstall --yes")
+        assert second.traces() == set()
+        assert "pi2" not in first.root("orchestra member list; orchestra get nodes; orchestra user list")
+
+
+@pytest.mark.exhaustive
 async def test_an_installed_machine_grows_to_three_masters_that_a_fleet_manages(tmp_path):
     with Machines(tmp_path, 4) as machines:
         first, second, third, fourth = (Terminal(machines, name) for name in machines.names)
         node_string = join_string(first.pi(f"sudo {ORCHESTRA} install --set master.node-eviction-grace=30s"))
-        assert "its own --name" in fourth.root(f"{ORCHESTRA} install --join {node_string} --name pi1", 1)
-        assert fourth.traces() == set()
         fourth.root(f"{ORCHESTRA} install --join {node_string}")
-        assert "only master of pi4" in first.root("orchestra uninstall --yes", 1)
         second.root(f"{ORCHESTRA} install --join {first.pi('orchestra token create --role master')}")
 
-        # From the first machine, as its user, with a key for the others.
-        first.root(f"install -o pi -m 600 {machines.ssh_config.with_name('key')} /home/pi/key")
-        first.pi("echo IdentityFile /home/pi/key >ssh_config")
-        fleet = (
-            f"{VARIABLES.replace(str(CACHE), '/home/pi/cache')} orchestra fleet %s --ssh-config ssh_config"
-        )
+        fleet = fleet_command_on(first, machines)
         said = first.pi(fleet % "add pi3 --roles master,agent")
         assert "also has pi2" in said
         assert "restarting" not in first.pi(fleet % "add pi2 pi4")
