@@ -242,6 +242,7 @@ async def _assemble(
         server.add(services["SignIn"], SignInLoader(gate, addresses))
         server.add(services["Access"], AccessService(gate, objects, secrets, addresses, backend.members))
         server.add_vpn(gate)
+        server.add_docker_socket(gate)
         parts.changes = changes
         parts.planned_stop = PlannedStop(settings.data_dir, settings.name, election)
         parts.objects = objects

@@ -152,6 +152,13 @@ sections:
         A JSON object with options for each container that should behave as under Docker, such as a Docker
         health check, a user given by name, or ulimits. It cannot be changed on an existing pod.
       see: reference/docker-options.md
+    orchestra.dev/docker-socket:
+      where: Pod
+      by: you, or `orchestra compose`
+      means: >-
+        The name of an `emptyDir` volume, in which the node serves the read-only part of Docker's API as the file
+        `docker.sock`. Mount that file with `subPath`.
+      see: how-to/docker-socket.md
     orchestra.dev/exclusive:
       where: Pod
       by: you, or `orchestra compose`
@@ -816,6 +823,18 @@ sections:
       by: "`orchestra compose`"
       means: A JSON object that names the Compose service of each container.
       see: reference/compose.md
+    orchestra.dev/compose-details:
+      where: annotation of a Pod
+      by: "`orchestra compose`"
+      means: >-
+        A JSON object with what Docker's socket shows about the pod's containers, and Kubernetes cannot express,
+        such as their exact labels and their `container_name`.
+      see: how-to/docker-socket.md
+    orchestra.dev/deployers:
+      where: annotation of a Pod or a pod template
+      by: the masters
+      means: The users whose permissions the pod's Docker socket has, and a signature. Clients cannot choose it.
+      see: how-to/docker-socket.md#whose-permissions-the-socket-has
     orchestra.dev/compose-data:
       where: label of a PersistentVolumeClaim or ConfigMap
       by: "`orchestra compose`"

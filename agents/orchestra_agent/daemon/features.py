@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.contract import LongLeaseState
     from orchestra_agent.runtime.local import LocalRuntime
     from orchestra_agent.server.autoscaling.reporter import LoadReporter
+    from orchestra_agent.server.docker_socket.sockets import DockerSockets
     from orchestra_agent.server.traffic_probes.runner import ProbeRunner
     from orchestra_agent.settings import AgentSettings
     from orchestra_agent.volumes.csi.dependencies import CsiDependencies
@@ -67,6 +68,18 @@ def csi(dependencies: CsiDependencies) -> Factory[CsiManager]:
     from orchestra_agent.volumes.csi.manager import CsiManager
 
     return lambda: CsiManager.restored(dependencies)
+
+
+def docker_sockets(
+    context: WorkerContext, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
+) -> Factory[DockerSockets]:
+    from orchestra_agent.server.docker_socket.feeds import Master
+    from orchestra_agent.server.docker_socket.sockets import DockerSockets
+
+    def master() -> Master | None:
+        return Master(session.registration.master, identity.tls) if session.connected else None
+
+    return partial(DockerSockets, context, runtime, master)
 
 
 def ingress(

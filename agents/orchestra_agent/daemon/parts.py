@@ -228,6 +228,11 @@ class AgentParts:
         self.kept_logs: OnDemand[LogArchiver] = OnDemand(
             partial(features.kept_logs, self.context, self.session)
         )
+        self.docker_sockets = OnDemand(
+            partial(features.docker_sockets, self.context, runtime, self.identity, self.session)
+        )
+        self.context.open_docker_socket = self._open_docker_socket
+        self.context.close_docker_socket = self._close_docker_socket
         self.loads = OnDemand(partial(features.loads, runtime, self.registry, self.clock, self.session))
         self.faults = OnDemand(partial(features.faults, settings, runtime, self.identity, self.session))
         csi = CsiDependencies(
@@ -378,6 +383,13 @@ class AgentParts:
     async def _prepare_proxy(self, pod: core.Pod) -> None:
         await self.has_recovered.wait()
         await (await self.ingress.get()).prepare(pod)
+
+    async def _open_docker_socket(self, pod: core.Pod) -> None:
+        await (await self.docker_sockets.get()).open(pod)
+
+    def _close_docker_socket(self, uid: str) -> None:
+        if self.docker_sockets.actor is not None:
+            self.docker_sockets.actor.close(uid)
 
     async def _csi_drivers(self) -> "PluginHandler":
         # For a driver that runs outside of pods, no pod has done this. Done later, the bind mount would cover

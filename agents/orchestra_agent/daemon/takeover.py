@@ -3,12 +3,14 @@
 import os
 
 from orchestra.objects.pods.fencing import needs_long_lease
+from orchestra.objects.pods.isolation import DOCKER_SOCKET
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra.pb import core
 from orchestra_agent.daemon.local_store import StoredState
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.node.data_dir import DELETED_PODS_FOLDER, VPN_CONFIG_FILE, VPN_FOLDER
-from orchestra_agent.runtime.contract import RecoveredState
+from orchestra_agent.runtime.contract import RecoveredState, RuntimeFailure
 from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER
 
 
@@ -25,8 +27,18 @@ async def take_over_pods(parts: AgentParts, recovered: RecoveredState) -> None:
         for pod in filter(needs_long_lease, parts.registry.pods()):
             if pod.metadata.uid in recovered.sandboxes:
                 (await parts.long_lease.get()).adopt(pod.metadata.uid)
+        for pod in parts.registry.pods():
+            if DOCKER_SOCKET in pod.metadata.annotations and pod.metadata.uid in recovered.sandboxes:
+                await _resume_docker_socket(parts, pod)
     # Pods whose IP addresses are no longer routable fail, so that controllers replace them.
     await parts.updates.follow_pod_network()
+
+
+async def _resume_docker_socket(parts: AgentParts, pod: core.Pod) -> None:
+    try:
+        await parts.context.open_docker_socket(pod)
+    except (RuntimeFailure, OSError) as error:
+        parts.context.record(pod, "Warning", "FailedMount", f"Docker's socket is not served: {error}")
 
 
 async def take_over_features(parts: AgentParts, stored: StoredState) -> None:

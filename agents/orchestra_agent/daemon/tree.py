@@ -35,6 +35,7 @@ async def start_tree(
     start("csi", parts.csi)
     start("long-lease", parts.long_lease)
     start("kept-logs", parts.kept_logs)
+    start("docker-sockets", parts.docker_sockets)
     start("pods", parts.registry)
     await take_over_pods(parts, recovered)
 

@@ -110,6 +110,11 @@ class WorkerContext:
     # Called before each start of a container of the proxy's pod. It writes the proxy's configuration. Raises:
     # OSError.
     prepare_proxy: Callable[[core.Pod], Awaitable[None]] = _do_nothing
+    # Serves a pod that has the annotation DOCKER_SOCKET, once its volumes are ready. Raises: RuntimeFailure,
+    # OSError.
+    open_docker_socket: Callable[[core.Pod], Awaitable[None]] = _do_nothing
+    # Takes the uid of any pod whose sandbox has been closed.
+    close_docker_socket: Callable[[str], None] = lambda uid: None
     # The node's device plugins and DRA drivers. With None, pods get no devices.
     devices: NodeDevices | None = None
     # The node's image store. With None, no images are pulled.

@@ -177,6 +177,10 @@ class SpawnerClient:
             self, op: Literal["bequeath"], **fields: Unpack[requests.DeathNoticeRequest]
         ) -> replies.DeathNoticeReply: ...
         @overload
+        async def call(
+            self, op: Literal["pod_socket"], **fields: Unpack[requests.PodSocketRequest]
+        ) -> replies.Reply: ...
+        @overload
         async def call(self, op: Literal["dns"], **fields: Unpack[requests.DnsRequest]) -> replies.Reply: ...
         @overload
         async def call(

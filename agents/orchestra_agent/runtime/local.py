@@ -527,6 +527,11 @@ class LocalRuntime:
             raise OSError(f"no sockets for DNS: {error}") from None
         return socket.socket(fileno=udp), socket.socket(fileno=tcp)
 
+    async def pod_socket(self, pod: str, path: Path) -> socket.socket:
+        """Returns a pod's listening Unix socket, which outlives the agent. Raises: RuntimeFailure."""
+        reply = await self._client.call("pod_socket", pod=pod, path=str(path))
+        return socket.socket(fileno=reply["given"][0])
+
     async def close_others(self, places: Collection[tuple[str, int]]) -> None:
         """Makes the spawner close its sockets from `listen`, except those at these hosts and ports."""
         with contextlib.suppress(RuntimeFailure):

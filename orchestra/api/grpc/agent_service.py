@@ -12,7 +12,7 @@ their requests.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -35,7 +35,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
 from orchestra.api.grpc.leader_watch import LeaderWatch, WaitForLeaderChange
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.base.errors import BadRequest, Unavailable
+from orchestra.base.errors import BadRequest, NotSupported, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.pb import PARSE_ERRORS
@@ -43,6 +43,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
 if TYPE_CHECKING:
+    from orchestra.api.requests.docker_socket.queries import ContainerQueries
     from orchestra.control.agents.hub import AgentHub
 
 log = get_logger("agents")
@@ -88,6 +89,8 @@ class AgentsService:
         self._hub: AgentHub | None = None
         # The tasks of the streaming calls that must end when this master gains or loses the leadership.
         self._calls: set[asyncio.Task[Any]] = set()
+        # Loads the code that answers `QueryContainers`. It is None on a server without access control.
+        self.container_queries: Callable[[], Awaitable[ContainerQueries]] | None = None
 
     @property
     def hub(self) -> "AgentHub | None":
@@ -201,6 +204,23 @@ class AgentsService:
         if self._hub is None:
             return await self._forward("FindImage", request, context)
         return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))
+
+    async def QueryContainers(
+        self, request: agent.ContainerQuery, context: Context
+    ) -> AsyncGenerator[agent.ContainerAnswer | bytes, None]:
+        """Tells a node about the Compose containers that one of its pods may see through Docker's socket."""
+        answers: AsyncGenerator[agent.ContainerAnswer | bytes, None]
+        if (hub := self._hub) is None:
+            method = f"{_SERVICE}/QueryContainers"
+            answers = self._forwarding.stream(method, request.SerializeToString(), context)
+        elif self.container_queries is None:
+            raise NotSupported("this server has no access control, so it does not serve Docker's socket")
+        else:
+            answers = (await self.container_queries()).answer(hub, request)
+        with TrackedCall(self._calls):
+            async with aclosing(answers):
+                async for answer in answers:
+                    yield answer
 
     async def ReportKeptLogs(
         self, request: agent.KeptLogsReport, context: Context

@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.channel import TlsFor, no_tls
 from orchestra.aio.rpc.contract import AccessGuard
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepalive
@@ -47,6 +48,7 @@ from orchestra.store.objects.guarded_store import api_error
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.api.requests.docker_socket.queries import ContainerQueries
     from orchestra.control.agents.hub import AgentHub
     from orchestra.security.access.filters.gate import Gate
 
@@ -147,6 +149,21 @@ class ApiServer:
         """Adds the service of the VPN for laptops and phones."""
         service = VpnService(gate, self._store, lambda: self.hub, self._forwarding)
         self.add(VPN, service)
+
+    def add_docker_socket(self, gate: "Gate") -> None:
+        """Lets agents ask on behalf of pods that have Docker's socket. The first call imports the code."""
+
+        queries: ContainerQueries | None = None
+
+        async def load() -> "ContainerQueries":
+            nonlocal queries
+            await import_in_thread("orchestra.api.requests.docker_socket.queries")
+            from orchestra.api.requests.docker_socket.queries import ContainerQueries
+
+            queries = queries or ContainerQueries(gate, self.pod_streams)
+            return queries
+
+        self._agents.container_queries = load
 
     @property
     def rpc(self) -> RpcServer:

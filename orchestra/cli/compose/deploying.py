@@ -37,6 +37,7 @@ from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.stopping import STOPPED
 from orchestra.compose.project import Project
 from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
     from orchestra.client import Client
 
 # The dashboard uses the same name, so that each can update what the other has deployed.
-FIELD_MANAGER: Final = "orchestra-compose"
+FIELD_MANAGER: Final = COMPOSE_FIELD_MANAGER
 # The age at which the stored objects are read again. A build may take minutes, in which a Job may finish.
 _STALE_SECONDS: Final = 1.0
 _CONCURRENT_WRITES_MAX: Final = 16

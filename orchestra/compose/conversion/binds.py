@@ -36,7 +36,6 @@ _ON_EVERY_MACHINE: Final = re.compile(
     r"|/usr/share/ca-certificates|/dev/(null|zero|u?random|shm|fuse|net/tun)"
     r"|/(usr/share/zoneinfo|(usr/)?lib/modules|sys/fs/cgroup)(/.*)?"
 )
-_ENGINE_SOCKET: Final = re.compile(r"(.*/)?(docker(\.raw)?|podman)\.sock|//\./pipe/docker_engine")
 # Writable folders that hold an application's state, by their path in the container or their own name.
 _DATA_TARGET: Final = re.compile(r"/(var/(lib|log|opt|spool|cache)|bitnami|config|backups?|media)(/.*)?")
 _DATA_NAME: Final = re.compile(
@@ -138,9 +137,6 @@ class Binds:
     def decide(self, mount: BindMount) -> HostPath | ClaimPath | Copy | None:
         """Returns what a mount becomes, or None after reporting why it is left out."""
         name = source_name(self._context.project, mount.source)
-        if _ENGINE_SOCKET.fullmatch(mount.source.replace("\\", "/")):
-            self._context.error(mount.path, _socket_advice(mount.member))
-            return None
         if mount.copy:
             return self._copy(mount, name)
         if name == "/etc/timezone" and self._context.target.local_nodes and not self._exists(name):
@@ -439,16 +435,3 @@ class Binds:
 
     def _exists(self, path: str) -> bool:
         return folders.file_type(self._context, path) != folders.MISSING
-
-
-def _socket_advice(member: Member) -> str:
-    image = member.service.get("image", "")
-    if re.search("traefik|nginx-proxy|caddy|acme-companion", image):
-        advice = f"Remove this proxy, and give each application `{EXTENSION}: {{host: app.example.org}}`"
-    elif re.search("watchtower|diun|whatsupdocker|wud", image):
-        advice = "Remove this service, and update images with `orchestra compose pull`"
-    elif re.search("portainer|dockge|dozzle|yacht", image):
-        advice = "Remove this service, and use `orchestra dashboard`"
-    else:
-        advice = "Remove this mount if the program works without it"
-    return f"Docker's socket cannot be mounted, because the cluster does not run Docker. {advice}"

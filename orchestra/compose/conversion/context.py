@@ -26,7 +26,7 @@ from orchestra.pb import core, meta
 # The limit for the name of a StatefulSet, whose controller appends a hash to it in a label's value.
 _SERVICE_NAME_MAX: Final = 52
 # Controllers select their pods by these labels, so a user's labels may not replace them.
-_CONTROLLER_LABELS: Final = ("pod-template-hash", "controller-revision-hash", "controller-uid", "job-name")
+CONTROLLER_LABELS: Final = ("pod-template-hash", "controller-revision-hash", "controller-uid", "job-name")
 _RESERVED_PREFIXES: Final = ("orchestra.dev/compose-", "orchestra.dev/config-hash", "batch.kubernetes.io/")
 
 
@@ -116,11 +116,8 @@ class Context:
 
     def accepts_key(self, key: str, path: KeyPath) -> bool:
         """Whether a user's label or annotation may have this key. If not, it warns."""
-        if key in _CONTROLLER_LABELS or key.startswith(_RESERVED_PREFIXES):
+        if key in CONTROLLER_LABELS or key.startswith(_RESERVED_PREFIXES):
             self.warn((*path, key), "is left out, because the cluster sets it")
-            return False
-        if names.qualified_name(key) is not None and key.startswith("traefik."):
-            # `unapplied.py` warns once of all these labels.
             return False
         if names.qualified_name(key) is not None:
             self.warn(

@@ -5,6 +5,7 @@ from typing import Final
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.containers import configure_container
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.docker_api.details import add_details
 from orchestra.compose.conversion.groups import group_services
 from orchestra.compose.conversion.labels import PROJECT_LABEL
 from orchestra.compose.conversion.locations import Locations
@@ -68,6 +69,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
     add_networks(context, groups, published)
     for group in groups:
         assemble_pod(context, group)
+        add_details(context, group)
     services = add_workloads(context, groups)
 
     _check_ownership(context)

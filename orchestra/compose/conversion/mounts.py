@@ -14,6 +14,7 @@ from orchestra.compose.conversion.binds import (
 )
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.docker_api.socket_mounts import DEFAULT_PATH, mount_socket, socket_target
 from orchestra.compose.conversion.extension import EXTENSION, copy_setting, volume_extension
 from orchestra.compose.conversion.files import mount_content, mount_secrets_and_configs
 from orchestra.compose.conversion.groups import Group, Member, referenced_service
@@ -57,10 +58,16 @@ class _Mounts:
         self._entries: dict[str, dict[str, _Entry]] = {}
         # By service and the path in the container, the entries that are paths of the host.
         self._bind_mounts: dict[tuple[str, str], BindMount] = {}
+        # Likewise, the path in the container at which an entry puts Docker's socket.
+        self._sockets: dict[tuple[str, str], str] = {}
         for name in self._members:
             for target, entry in self._entries_of(name).items():
                 bind = self._as_bind_mount(self._members[name], target, entry)
-                if bind is not None:
+                if bind is None:
+                    continue
+                if socket := socket_target(bind.source, target):
+                    self._sockets[name, target] = socket
+                else:
                     self._bind_mounts[name, target] = bind
         self._binds = Binds(context, claims, locations, list(self._bind_mounts.values()))
 
@@ -69,6 +76,9 @@ class _Mounts:
             group = self._groups[name]
             for target, entry in self._entries[name].items():
                 self._add(group, member, target, entry)
+            if member.service.get("use_api_socket"):
+                path = member.path("use_api_socket")
+                mount_socket(self._context, group, member, DEFAULT_PATH, path, read_only=False)
             mount_secrets_and_configs(self._context, group, member)
             self._pin_to_machine(group, member)
 
@@ -177,7 +187,11 @@ class _Mounts:
     def _add(self, group: Group, member: Member, target: str, entry: _Entry) -> None:
         context = self._context
         mount = entry.mount
-        if (member.name, target) in self._bind_mounts:
+        if socket := self._sockets.get((member.name, target)):
+            mount_socket(context, group, member, socket, entry.path, read_only=mount.get("read_only", False))
+            if socket != target:
+                context.warn(entry.path, "gives only Docker's socket: mount other files by their own paths")
+        elif (member.name, target) in self._bind_mounts:
             self._add_bind(self._bind_mounts[member.name, target], entry)
         elif mount["type"] == "volume" and "source" in mount:
             self._add_named(group, member, target, entry)

@@ -29,7 +29,7 @@ from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM, VP
 from orchestra.pb import core, meta, networking
 
 # The prefix of a pod's label for each of its networks. The rest is the network's name in Docker.
-_NETWORK_LABEL_PREFIX: Final = "compose-network.orchestra.dev/"
+NETWORK_LABEL_PREFIX: Final = "compose-network.orchestra.dev/"
 # The network of `network_mode: bridge`, which is Docker's default network.
 _BRIDGE: Final = "bridge"
 
@@ -86,7 +86,7 @@ def shared_networks(context: Context, group: Group) -> dict[str, str]:
 
 
 def _network_label(name: str) -> str:
-    return _NETWORK_LABEL_PREFIX + label_value(name)
+    return NETWORK_LABEL_PREFIX + label_value(name)
 
 
 def _directory(network_name: str) -> str:

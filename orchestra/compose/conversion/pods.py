@@ -47,7 +47,9 @@ def configure_pod(context: Context, group: Group) -> None:
 
 def _set_metadata(context: Context, group: Group, member: Member) -> None:
     metadata = group.template.metadata
-    context.add_user_labels(metadata, member.service.get("labels", {}), member.path("labels"))
+    # Docker's socket also shows the labels whose keys Kubernetes does not allow, from `add_details`.
+    labels = {k: v for k, v in member.service.get("labels", {}).items() if names.qualified_name(k) is None}
+    context.add_user_labels(metadata, labels, member.path("labels"))
     for key, value in member.service.get("annotations", {}).items():
         if context.accepts_key(key, member.path("annotations")):
             metadata.annotations[key] = value

@@ -103,10 +103,6 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
         context.error((*path, "provider"), "Docker's provider plugins are not available: give an `image`")
     if "models" in service:
         context.error((*path, "models"), "Docker Model Runner is not available: run the model as a service")
-    if service.get("use_api_socket"):
-        context.error(
-            (*path, "use_api_socket"), "there is no such socket, because the cluster does not run Docker"
-        )
     runtime = service.get("runtime", "runc")
     if runtime not in ("runc", "nvidia", "crun", "youki", "io.containerd.runc.v2"):
         # It is probably a sandbox, and running without one would be less safe than the file asks for.
@@ -141,13 +137,6 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
                 (*path, "external_links", index),
                 f"use the name {name}, on a network that both share",
             )
-    labels = service.get("labels", {})
-    if any(re.match(r"traefik\.(http|tcp|udp|frontend)\.|caddy(_\d+)?$", key) for key in labels):
-        context.warn(
-            (*path, "labels"),
-            f"no proxy reads these labels here. `{EXTENSION}: {{host: app.example.org}}` gives the "
-            "service a name",
-        )
 
 
 def _report_deploy(context: Context, deploy: Deploy, path: KeyPath) -> None:

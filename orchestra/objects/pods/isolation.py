@@ -40,6 +40,13 @@ DEVICES_ANNOTATION = "orchestra.dev/devices"
 NODE_FILES = "orchestra.dev/node-files"
 # The pod annotation that makes containers behave as under Docker.
 DOCKER_OPTIONS = "orchestra.dev/docker-options"
+# The pod annotation that names an emptyDir, in which the agent serves Docker's socket as DOCKER_SOCKET_FILE.
+DOCKER_SOCKET = "orchestra.dev/docker-socket"
+DOCKER_SOCKET_FILE = "docker.sock"
+# Admission maintains this annotation beside DOCKER_SOCKET. It says whose rights the socket has.
+DEPLOYERS = "orchestra.dev/deployers"
+# The field manager with which the command line and the dashboard deploy Compose projects.
+COMPOSE_FIELD_MANAGER = "orchestra-compose"
 # Admission adds this annotation to a pod whose namespace enforces the Pod Security level `baseline` or
 # `restricted`. The value is that level. An update of the pod cannot remove it.
 CONFINED = "orchestra.dev/pod-security"

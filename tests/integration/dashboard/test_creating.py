@@ -206,18 +206,18 @@ async def test_a_pasted_compose_file_is_deployed(site, image, tmp_path):
 
 @pytest.mark.exhaustive
 async def test_the_errors_of_a_pasted_compose_file_are_shown_at_their_lines(site):
-    text = "name: blog\nservices:\n  web:\n    image: web$TAG\n    volumes: [/var/run/docker.sock:/a]"
+    text = "name: blog\nservices:\n  web:\n    image: web$TAG\n    runtime: runsc"
     async with site.visit("create/manifests") as page:
         plan = page.get_by_role("region", name="Plan")
         await paste(editor(page), text)
         await button(page, "Open it as a Compose file").click()
         await expect(plan.get_by_role("listitem")).to_contain_text(
-            [re.compile("^Line 5 .*socket"), re.compile("^Line 4 .*TAG")]
+            [re.compile("^Line 5 .*runtime"), re.compile("^Line 4 .*TAG")]
         )
         await expect(button(plan, "Deploy")).to_be_disabled()
         await button(plan, "Line 5").click()
         await expect(editor(page, "Compose file")).to_be_focused()
-        await expect(page.locator(".editor .wrong")).to_contain_text("docker.sock")
+        await expect(page.locator(".editor .wrong")).to_contain_text("runsc")
 
 
 @pytest.mark.exhaustive

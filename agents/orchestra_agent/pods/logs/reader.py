@@ -51,6 +51,8 @@ class LogQuery:
     # The position at which an earlier read has stopped, in order to continue there. It overrides
     # `tail_lines`.
     at: LogPosition | None = None
+    # Whether the result has whole records, in place of their text.
+    as_records: bool = False
 
 
 class _Reader:
@@ -184,7 +186,7 @@ async def read_log_with_positions(
     With `query.follow` it stops once `has_ended()` reports that the container has exited, and everything is
     read. Raises: LogFailure.
     """
-    renderer = Renderer(query.since, timestamps=query.timestamps, tty=query.tty)
+    renderer = Renderer(query.since, timestamps=query.timestamps, tty=query.tty, as_records=query.as_records)
     bytes_left = query.limit_bytes
     async with aclosing(read_records(path, query, has_ended)) as chunks:
         async for records, position in chunks:

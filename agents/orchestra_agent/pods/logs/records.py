@@ -63,9 +63,13 @@ class Renderer:
     since: records before this timestamp are omitted; "" omits none.
     timestamps: whether each line begins with its timestamp.
     tty: whether to convert a terminal's line endings (CR LF) to LF.
+    as_records: whether to only select the records, and leave them as they are.
     """
 
-    def __init__(self, since: str = "", *, timestamps: bool = False, tty: bool = False) -> None:
+    def __init__(
+        self, since: str = "", *, timestamps: bool = False, tty: bool = False, as_records: bool = False
+    ) -> None:
+        self._as_records = as_records
         self._since = since.encode()
         self._timestamps = timestamps
         self._tty = tty
@@ -74,11 +78,13 @@ class Renderer:
 
     def render(self, chunk: bytes) -> bytes:
         """Returns the text of the next chunk, which must not end in the middle of a record."""
-        if not (self._since or self._timestamps or self._tty):
+        if not (self._since or self._timestamps or self._tty or self._as_records):
             return _all_text(chunk)
         records = records_of(chunk)
         if self._since and records and records[0][:TIMESTAMP_BYTES] < self._since:
             records = [record for record in records if record[:TIMESTAMP_BYTES] >= self._since]
+        if self._as_records:
+            return b"".join(records)
         text = b"".join(self._with_timestamps(records)) if self._timestamps else text_of(records)
         return text.replace(b"\r\n", b"\n") if self._tty else text
 

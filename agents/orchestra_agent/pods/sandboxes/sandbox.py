@@ -15,7 +15,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
 from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
-from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS, DOCKER_SOCKET
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.node import user_ids as ids
@@ -98,6 +98,7 @@ class PodSandbox:
             raise
         except RuntimeFailure as error:
             log.error("the pod's sandbox could not be closed", error, pod=self._title())
+        self._context.close_docker_socket(self.pod.metadata.uid)
 
     def _title(self) -> str:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
@@ -158,7 +159,10 @@ class PodSandbox:
                 # The next attempt has to begin with a new network namespace.
                 await self.close()
                 raise
-        return await self._volumes.populate(self._volume_failed)
+        is_populated = await self._volumes.populate(self._volume_failed)
+        if is_populated and DOCKER_SOCKET in self.pod.metadata.annotations:
+            await self._context.open_docker_socket(self.pod)
+        return is_populated
 
     async def _wait_for_address(self) -> None:
         """Waits until the node's IP address is assigned to a network interface, or until the pod stops."""

@@ -98,7 +98,7 @@ class UsageReporter:
                 self._history_meter = self._history_meter or HistoryMeter(read_pods, parts.registry)
                 report.readings.extend(await self._history_meter.take())
             else:
-                stats = await meter.node_stats(request.detail)
+                stats = await meter.node_stats(request.detail, with_disks=not request.without_disks)
                 report.pods.extend(stats.pods)
                 report.counters.extend(stats.counters)
             await stub.PushUsage(report, timeout=_PUSH_TIMEOUT_S)

@@ -13,6 +13,7 @@ from orchestra_agent.server.streams.call import StreamCall
 
 # The interval between the progress messages of a pull, in seconds.
 _PROGRESS_S: Final = 0.25
+_LABELS_CHARS_MAX: Final = 32 << 10
 
 
 async def run_command(
@@ -28,6 +29,9 @@ async def run_command(
     answer: pb.ImageList | pb.PullProgress | pb.RemoveResponse
     try:
         match command.WhichOneof("command"):
+            case "list" if command.list.ids:
+                wanted = (each for each in images.list_images() if each.id in command.list.ids)
+                answer = pb.ImageList(images=map(_message_with_labels, wanted))
             case "list":
                 answer = pb.ImageList(images=map(_message, images.list_images()))
             case "prune":
@@ -73,6 +77,14 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
     listed = next(each for each in images.list_images() if each.id == image.id)
     latest_progress.image.CopyFrom(_message(listed))
     return latest_progress
+
+
+def _message_with_labels(image: ListedImage) -> pb.Image:
+    message = _message(image)
+    labels = image.config.labels
+    if sum(len(key) + len(value) for key, value in labels.items()) <= _LABELS_CHARS_MAX:
+        message.settings.labels.update(labels)
+    return message
 
 
 def _message(image: ListedImage) -> pb.Image:

@@ -52,6 +52,7 @@ def query_of(options: api.LogOptions, wall_ns: int, *, tty: bool = False) -> Log
         limit_bytes=options.limit_bytes if options.HasField("limit_bytes") else -1,
         tty=tty,
         at=resume_at,
+        as_records=options.as_records,
     )
 
 
@@ -120,7 +121,7 @@ async def _kept_chunks(
     query = query_of(options, time.time_ns(), tty=run.tty)
     async with aclosing(read_log_with_positions(path, query, has_ended=lambda: True)) as pieces:
         async for data, _ in pieces:
-            yield api.LogChunk(data=data)
+            yield api.LogChunk(data=data, has_records=query.as_records)
 
 
 async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerator[api.LogChunk, None]:
@@ -155,4 +156,6 @@ async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerat
     query = query_of(options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:
-            yield api.LogChunk(data=data, position=position_text(wanted, position, query.since))
+            yield api.LogChunk(
+                data=data, position=position_text(wanted, position, query.since), has_records=query.as_records
+            )

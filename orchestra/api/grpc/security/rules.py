@@ -213,6 +213,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
         **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
         "FindImage": requires_right(CONNECT_AGENT),
+        # The handler checks that the pod is on that node, and the rights of the pod's deployers.
+        "QueryContainers": _named_rule(CONNECT_AGENT, "node"),
         "ReportKeptLogs": _named_rule(CONNECT_AGENT, "node"),
         "HandOverAddresses": _named_rule(CONNECT_AGENT, "node"),
     },

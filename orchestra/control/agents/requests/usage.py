@@ -34,6 +34,10 @@ class UsageQueries:
         """Returns the usage of a node's pods, or None if the agent does not answer within ANSWER_SECONDS."""
         return await self._ask(session, agent.Measure(detail=detail))
 
+    async def ask_counters(self, session: AgentSession) -> agent.UsageReport | None:
+        """Returns the counters of CPU, memory and the network, or None if the agent answers too late."""
+        return await self._ask(session, agent.Measure(detail=metrics.COUNTERS, without_disks=True))
+
     async def ask_vpn(self, session: AgentSession) -> agent.UsageReport | None:
         """Returns the node's state as the VPN's gateway, or None if the agent answers too late."""
         return await self._ask(session, agent.Measure(vpn=True))

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from orchestra.base.errors import Forbidden, forbidden, not_found
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.copying import copy_of
+from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import (
     BY_NAME,
     CERTIFICATE_SIGNING_REQUEST,
@@ -40,6 +41,7 @@ from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE, backend_namespace_of
 from orchestra.objects.network.ranges import comma_separated, service_networks
 from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX, PRIVILEGED, level_of, violations
+from orchestra.objects.pods.isolation import DEPLOYERS, DOCKER_SOCKET
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
 from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
@@ -80,6 +82,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         TrustBundleAttest(gate, store),
         SigningRequests(gate, store),
         GatewaySlices(gate, store),
+        RecordedDeployers(gate, store),
         PodSecurityWarnings(gate, store),
         OutOfRangeAddressWarning(gate, store),
     )
@@ -219,6 +222,26 @@ class CallerObjectLimit(_CallerPlugin):
             raise _forbidden(
                 kind, new, f"exceeded quota: {problem}, the limit of the master's --caller-objects"
             )
+
+
+class RecordedDeployers(_CallerPlugin):
+    """Records who has written a pod or a pod template that has Docker's socket. See `deployers.py`."""
+
+    def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
+        # A pod's status and its binding can change its annotations too.
+        has_template = kind.is_built_in and not subresource and template_of(kind.new()) is not None
+        return operation in self.operations and (kind is POD or has_template)
+
+    async def mutate(self, request: Request) -> None:
+        template = request.obj if request.kind is POD else template_of(request.obj)
+        assert template is not None
+        annotations = template.metadata.annotations
+        if DOCKER_SOCKET in annotations:
+            from orchestra.security.access.admission.deployers import record_deployers
+
+            await record_deployers(self._gate, self._store, request)
+        elif DEPLOYERS in annotations:
+            del annotations[DEPLOYERS]
 
 
 class NoEscalation(_CallerPlugin):

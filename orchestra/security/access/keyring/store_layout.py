@@ -12,6 +12,8 @@ TRUST: Final = PREFIX + b"trust"
 CREDENTIALS: Final = PREFIX + b"credentials/"
 # The ID of the credential that holds the settings of the VPN's gateway.
 VPN_GATEWAY_ID: Final = "vpn-gateway"
+# The random key that signs the pod annotation DEPLOYERS. It is created at its first use.
+DEPLOYERS_KEY: Final = PREFIX + b"deployers-key"
 # This entry has an empty value, and is rewritten with every change of TRUST or of a credential. A master
 # checks this entry's revision to find out whether its cache of all those values is current.
 CHANGES: Final = PREFIX + b"changes"

@@ -260,7 +260,6 @@ def test_builds_come_in_order_and_their_references_outlast_the_next_conversion()
 @pytest.mark.parametrize(
     ("keys", "message"),
     [
-        ("volumes: ['/var/run/docker.sock:/s:ro']", "volumes[0]: Docker's socket cannot be mounted"),
         ("volumes: ['v:/data']", "volumes[0]: is read as a path of Windows"),
         ("cap_add: [NET_ADMN]", "cap_add[0]: NET_ADMN is not a Linux capability"),
         ("sysctls: {vm.swappiness: 1}", "sysctls: ['vm.swappiness']: belongs to no namespace"),

@@ -288,6 +288,14 @@ class AbsenceRequest(TypedDict):
     seconds: float
 
 
+class PodSocketRequest(TypedDict):
+    """`pod_socket` asks for a pod's listening Unix socket, which the spawner keeps as long as the sandbox."""
+
+    pod: str
+    # Where the socket is created, unless the pod has one already.
+    path: str
+
+
 class DnsRequest(TypedDict):
     """`dns` asks for the UDP socket and the TCP socket of the node's DNS server, which runs in the agent.
 

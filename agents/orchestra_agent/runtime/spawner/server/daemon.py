@@ -24,7 +24,7 @@ from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, why_unavailable
 from orchestra_agent.runtime.spawner.linux import syscalls
-from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, reexec
+from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, pod_sockets, reexec
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
 from orchestra_agent.runtime.spawner.server.lease_watchdog import LeaseWatchdog
@@ -97,6 +97,7 @@ class Spawner(state.Serializable):
         # DNS server. The NodePort sockets are closed once no agent has been connected for `HOLD_S` seconds.
         self._node_port_sockets: dict[str, int] = {}
         self._dns_sockets: dict[str, list[int]] = {}
+        self._pod_sockets: dict[str, int] = {}
 
     @classmethod
     def empty(cls) -> Self:
@@ -224,6 +225,7 @@ class Spawner(state.Serializable):
             if process.ended:
                 del self._supervisor.processes[process.id]
         self._forker.close_sandbox(self._sandboxes.pop(pod))
+        pod_sockets.close(self._pod_sockets, pod)
         self._supervisor.limit_memory(pod, 0)
         self._supervisor.memory_volumes.pop(pod, None)
         self._agent.send_reply(self._closing.pop(pod), {"ok": True})
@@ -267,6 +269,10 @@ class Spawner(state.Serializable):
 
     def _do_dns(self, request: requests.DnsRequest) -> replies.Reply:
         return {"ok": True, "given": dns_sockets.bind(self._dns_sockets, request["host"])}
+
+    def _do_pod_socket(self, request: requests.PodSocketRequest) -> replies.Reply:
+        pod = self._sandboxes[request["pod"]].pod
+        return {"ok": True, "given": [pod_sockets.listen(self._pod_sockets, pod, request["path"])]}
 
     def _do_close(self, request: requests.ReceivedClose) -> replies.Reply | None:
         pod = request["pod"]

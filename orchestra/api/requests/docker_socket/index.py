@@ -1,0 +1,183 @@
+"""The leader's index of all Compose containers, which the sockets of all pods share.
+
+It exists only while a pod asks, and has no task of its own: a change marks its namespace, and the next reader
+describes that namespace again.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Iterable, Mapping
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.api.requests.docker_socket.descriptions import describe
+from orchestra.api.requests.docker_socket.node_reports import ImageKey, NodeImages, NodeUsage
+from orchestra.base.log import get_logger
+from orchestra.compose.containers import list_containers
+from orchestra.compose.conversion.labels import PROJECT_LABEL
+from orchestra.control.agents.hub import AgentHub
+from orchestra.objects.kinds import POD, SERVICE
+from orchestra.objects.network.published_ports import publishes_ports
+from orchestra.pb import core
+from orchestra.pb import docker_socket_v1_pb2 as pb
+from orchestra.store.informer.informer import latest
+
+log = get_logger("docker-socket")
+
+# Containers beyond this size of a namespace are left out, so that one tenant cannot fill the agents' memory.
+NAMESPACE_BYTES_MAX: Final = 4 << 20
+# After describing namespaces, the index pauses this many times as long as that has taken.
+_PAUSE_FACTOR: Final = 9
+_IMAGE_RETRY_SECONDS: Final = 2.0
+
+
+class IndexedContainer(NamedTuple):
+    container: pb.Container
+    pod: str
+    node: str
+
+
+class IndexedNamespace(NamedTuple):
+    """The containers of a namespace at one moment. It is replaced, and never changed."""
+
+    # By ID.
+    containers: Mapping[str, IndexedContainer]
+    size_bytes: int
+
+
+class ContainerIndex:
+    def __init__(self, hub: AgentHub) -> None:
+        self.hub = hub
+        self.usage = NodeUsage(hub)
+        self.namespaces: dict[str, IndexedNamespace] = {}
+        # Set, and replaced, when a namespace has changed or needs to be described again.
+        self.changed = asyncio.Event()
+        self._images = NodeImages(hub)
+        self._pods = hub.informers.of(POD)
+        self._services = hub.informers.of(SERVICE)
+        # By namespace, the names of its Compose pods.
+        self._pod_names: dict[str, set[str]] = {}
+        self._outdated: set[str] = set()
+        # The namespaces that lack the details of an image, and when to ask for those again.
+        self._incomplete: set[str] = set()
+        self._retry_at = 0.0
+        self._paused_until = 0.0
+        self._refreshing = asyncio.Lock()
+        self._unsubscribe: list[Callable[[], None]] = []
+
+    def close(self) -> None:
+        while self._unsubscribe:
+            self._unsubscribe.pop()()
+
+    def find(self, container_id: str) -> IndexedContainer | None:
+        found = (each.containers.get(container_id) for each in self.namespaces.values())
+        return next(filter(None, found), None)
+
+    async def refresh(self) -> None:
+        """Applies the changes so far to `namespaces`."""
+        loop = asyncio.get_running_loop()
+        async with self._refreshing:
+            if not self._unsubscribe:
+                self._unsubscribe.append(await self._pods.subscribe_time_sliced(self._pod_changed))
+                self._unsubscribe.append(self._services.subscribe(self._service_changed, replays=False))
+            if self._incomplete and loop.time() >= self._retry_at:
+                self._outdated |= self._incomplete
+            if not self._outdated:
+                return
+            await asyncio.sleep(self._paused_until - loop.time())
+            outdated, self._outdated = self._outdated, set()
+            try:
+                await self._update(outdated)
+            except asyncio.CancelledError:
+                # Only this reader has gone. Another one continues.
+                self._outdated |= outdated
+                raise
+            finally:
+                self._notify()
+
+    async def _update(self, namespaces: set[str]) -> None:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        described = {namespace: await self._describe(namespace) for namespace in namespaces}
+        self._paused_until = loop.time() + min(2.0, _PAUSE_FACTOR * (loop.time() - began))
+        # A proxy reads a container's ports when it starts, so its image has to be known by then.
+        await self._images.fetch({key for found in described.values() for key in _image_keys(found)})
+        self._retry_at = loop.time() + _IMAGE_RETRY_SECONDS
+        for namespace, found in described.items():
+            self._store(namespace, found)
+
+    async def _describe(self, namespace: str) -> list[IndexedContainer]:
+        def project_of(pod: core.Pod) -> str:
+            return pod.metadata.labels.get(PROJECT_LABEL, "")
+
+        pods = filter(None, (self._pods.get(namespace, name) for name in self._pod_names.get(namespace, ())))
+        services = list(filter(publishes_ports, self._services.list(namespace)))
+        found = []
+        for _, project in groupby(sorted(pods, key=project_of), key=project_of):
+            for each in list_containers(project):
+                await yield_if_due()
+                try:
+                    container = describe(each, services)
+                except ValueError as error:
+                    log.debug("a pod's annotation is no valid text", pod=each.pod.metadata.name, why=error)
+                    continue
+                found.append(IndexedContainer(container, each.pod.metadata.name, each.pod.spec.nodeName))
+        return found
+
+    def _store(self, namespace: str, found: Iterable[IndexedContainer]) -> None:
+        self._incomplete.discard(namespace)
+        containers = {}
+        size = 0
+        for each in found:
+            container = each.container
+            if (image := self._images.get(ImageKey(each.node, container.image_id))) is not None:
+                container.image.CopyFrom(image)
+            elif container.image_id and container.state == "running":
+                self._incomplete.add(namespace)
+            if size + container.ByteSize() > NAMESPACE_BYTES_MAX:
+                log.warning("a namespace has too many containers to show them all", namespace=namespace)
+                break
+            size += container.ByteSize()
+            containers[container.id] = each
+        if containers:
+            self.namespaces[namespace] = IndexedNamespace(containers, size)
+        else:
+            self.namespaces.pop(namespace, None)
+
+    def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
+        metadata = latest(old, new).metadata
+        names = self._pod_names.get(metadata.namespace, set())
+        if new is not None and PROJECT_LABEL in metadata.labels:
+            self._pod_names.setdefault(metadata.namespace, names).add(metadata.name)
+        elif metadata.name in names:
+            names.remove(metadata.name)
+            if not names:
+                del self._pod_names[metadata.namespace]
+        else:
+            return
+        self._mark(metadata.namespace)
+
+    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+        if (namespace := latest(old, new).metadata.namespace) in self._pod_names:
+            self._mark(namespace)
+
+    def _mark(self, namespace: str) -> None:
+        if namespace not in self._outdated:
+            self._outdated.add(namespace)
+            self._notify()
+
+    def _notify(self) -> None:
+        self.changed.set()
+        self.changed = asyncio.Event()
+
+    async def wait_for_change(self, seen: asyncio.Event, seconds: float) -> None:
+        """Waits for at most `seconds`. `seen` is what `changed` was at the caller's last read."""
+        if not self._outdated:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await seen.wait()
+
+
+def _image_keys(containers: Iterable[IndexedContainer]) -> list[ImageKey]:
+    return [ImageKey(each.node, each.container.image_id) for each in containers if each.container.image_id]
