@@ -6,6 +6,7 @@ The package `conversion` itself does no I/O.
 import os
 from itertools import islice
 
+from orchestra.base.system.portability import IS_LINUX
 from orchestra.compose.conversion import FileInfo
 
 
@@ -14,7 +15,7 @@ class DiskFiles:
 
     def stat(self, path: str) -> FileInfo:
         found = os.stat(path)
-        return FileInfo(found.st_mode, found.st_size)
+        return FileInfo(found.st_mode, found.st_size, (found.st_uid, found.st_gid) if IS_LINUX else None)
 
     def real_path(self, path: str) -> str:
         return os.path.realpath(path)

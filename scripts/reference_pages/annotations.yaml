@@ -434,6 +434,11 @@ sections:
       by: the agent
       means: Present if the machine denies the agent namespaces, so that containers with an image do not start.
       see: concepts/nodes.md#without-namespaces
+    orchestra.dev/docker-options-revision:
+      where: Node
+      by: the agent
+      means: Rises when agents learn further Docker options. `orchestra compose` uses those only if all nodes know them.
+      see: reference/docker-options.md
     orchestra.dev/user-namespaces:
       where: Node
       by: the agent
@@ -498,6 +503,11 @@ sections:
       means: >-
         The extended resources that the agent has set, so that they can be removed without touching yours.
       see: how-to/extended-resources.md
+    orchestra.dev/cdi-devices:
+      where: Node
+      by: the leader
+      means: The first 256 devices in the node's CDI specs, except those of vendors that begin with `k8s.`.
+      see: how-to/devices.md#cdi
     orchestra.dev/device-resources:
       where: Node
       by: the leader

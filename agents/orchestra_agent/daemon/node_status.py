@@ -5,7 +5,13 @@ from collections.abc import Callable, Iterable, Mapping
 from orchestra.base.clock import Clock
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.network.sites import public_host
-from orchestra.objects.pods.isolation import NAMESPACES, NO_IMAGES_LABEL, USER_NAMESPACES_LABEL
+from orchestra.objects.pods.isolation import (
+    NAMESPACES,
+    NO_IMAGES_LABEL,
+    OPTIONS_REVISION,
+    OPTIONS_REVISION_LABEL,
+    USER_NAMESPACES_LABEL,
+)
 from orchestra.objects.pods.network import HOST, HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -80,6 +86,7 @@ class NodeStatus:
             can_witness=True,
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
+            cdi_devices=self._devices.cdi.names,
             # The master may ask for the pages of the kubelet's API.
             serves_kubelet_api=True,
             keeps_logs=True,
@@ -103,6 +110,7 @@ class NodeStatus:
             images=self._images(self._address.value),
             disk_free_bytes=facts.disk_free_bytes(settings.data_dir),
         )
+        message.labels[OPTIONS_REVISION_LABEL] = str(OPTIONS_REVISION)
         message.labels[NETWORK_LABEL] = self._network.label
         message.labels[PUBLIC_ADDRESS_LABEL] = self._network.exposure.public_address
         if self._network.pods.host_namespace is not None and self._network.label != HOST:
@@ -142,6 +150,7 @@ class NodeStatus:
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
+            cdi_devices=self._devices.cdi.names,
             kubelet_port=self._kubelet_port(),
         )
 

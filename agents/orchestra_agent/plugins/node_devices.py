@@ -18,6 +18,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.pb import core
 from orchestra_agent.masters.node_api import NodeApi
+from orchestra_agent.plugins.cdi_devices import CdiDevices
 from orchestra_agent.plugins.discovery import NodePlugins
 
 if TYPE_CHECKING:
@@ -61,6 +62,7 @@ class NodeDevices:
         self._node_changed = node_changed
         self.devices = OnDemand(self._load_devices)
         self.claims = OnDemand(self._load_claims)
+        self.cdi = CdiDevices(node_changed)
         # The number of all devices, and of the healthy ones, for each resource of a device plugin.
         self.capacity: dict[str, int] = {}
         self.allocatable: dict[str, int] = {}

@@ -1,4 +1,4 @@
-"""Gets one pod its devices, from device plugins and from the drivers of its ResourceClaims.
+"""Gets one pod its devices, from device plugins, the drivers of its ResourceClaims, and its Docker options.
 
 Only a pod that may need devices has a `PodDevices`. `prepare` comes before the sandbox is opened; `complete`,
 `started` and `run_ended` are called for each run, and `release` at the end.
@@ -23,6 +23,7 @@ from orchestra_agent.plugins.node_devices import NodeDevices
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
 from orchestra_agent.pod_model.spec.devices import has_nvidia_runtime
+from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.contract import ContainerSpec
 from orchestra_agent.volumes.directory import PodDirectory
@@ -101,6 +102,8 @@ class PodDevices:
                 # An agent of a release without DRA has started the pod.
                 await claims.prepare(self._pod)
             names += claims.cdi_devices(self._uid, container)
+        # The container's start has checked these options against Pod Security.
+        names += docker_options_of(self._pod).get(container.name, {}).get("cdiDevices", ())
         # The devices of a plugin or a driver replace the container's variable, which CUDA images set to
         # "all".
         if not names and has_nvidia_runtime(self._pod):

@@ -53,6 +53,12 @@ class ResourceLimits:
     pids: int = 0
     # (the bytes of one huge page, the bytes of all pages of that size). A resize cannot change them.
     huge_pages: tuple[tuple[int, int], ...] = ()
+    # The bytes of swap that may be used beyond `memory`. Here 0 means none, and -1 no limit.
+    swap: int = 0
+    # A weight in Docker's unit, which replaces `cpu_request`. 0 means that the request counts.
+    cpu_shares: int = 0
+    # From 0 to 100, with cgroup v1. None keeps the node's.
+    swappiness: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,6 +108,8 @@ class Security:
     group_names: tuple[str, ...] = ()
     # Resource limits as (name, soft limit, hard limit), such as ("nofile", 1024, 4096). -1 means no limit.
     rlimits: tuple[tuple[str, int, int], ...] = ()
+    # The numbers of the CPUs on which its processes run. Empty for all.
+    cpus: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

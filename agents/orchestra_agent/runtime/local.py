@@ -545,12 +545,19 @@ def _overrides(settings: CommandSettings | None) -> requests.CommandOverrides | 
 
 
 def _limit_values(limits: ResourceLimits) -> request_parts.LimitValues:
-    return {
+    values: dict[request_parts.LimitName, int] = {
         "cpu_request": limits.cpu_request,
         "cpu_limit": limits.cpu_limit,
         "memory": limits.memory,
         "pids": limits.pids,
     }
+    if limits.swap:
+        values["swap"] = limits.swap
+    if limits.cpu_shares:
+        values["cpu_shares"] = limits.cpu_shares
+    if limits.swappiness is not None:
+        values["swappiness"] = limits.swappiness
+    return values
 
 
 def _security_settings(security: Security) -> request_parts.SecuritySettings:
@@ -576,4 +583,5 @@ def _security_settings(security: Security) -> request_parts.SecuritySettings:
         "is_batch": security.is_batch,
         "group_names": security.group_names,
         "rlimits": security.rlimits,
+        "cpus": security.cpus,
     }

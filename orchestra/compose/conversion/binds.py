@@ -25,9 +25,10 @@ from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data import folders
 from orchestra.compose.conversion.data.ownership import check_ownership, stays_in_other_folder
 from orchestra.compose.conversion.extension import EXTENSION
-from orchestra.compose.conversion.files import CannotCopy, Content, looks_secret, read_content
+from orchestra.compose.conversion.files import CannotCopy, looks_secret, read_content
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.locations import DataLocation, Locations
+from orchestra.compose.conversion.permissions.content import Content
 from orchestra.compose.project import KeyPath, Project
 from orchestra.objects.pods.placement import selects_node
 

@@ -14,6 +14,7 @@ from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
 from orchestra.compose.conversion.gpus import set_gpus
 from orchestra.compose.conversion.groups import Group, Member
+from orchestra.compose.model import Service
 from orchestra.compose.model.common import Hook
 from orchestra.compose.project import KeyPath
 from orchestra.objects import names
@@ -128,6 +129,12 @@ def _set_pull_policy(context: Context, member: Member) -> None:
     member.container.imagePullPolicy = pull_policy
 
 
+def memory_limit_of(service: Service) -> int:
+    """Returns a service's limit in bytes. It has none unless the result is positive."""
+    limits = service.get("deploy", {}).get("resources", {}).get("limits", {})
+    return int(limits.get("memory") or service.get("mem_limit") or 0)
+
+
 def _set_resources(member: Member) -> None:
     service = member.service
     resources = service.get("deploy", {}).get("resources", {})
@@ -136,7 +143,7 @@ def _set_resources(member: Member) -> None:
     quota_cpus = service.get("cpu_quota", 0) / (service.get("cpu_period") or _CPU_PERIOD)
     cpu_limit = math.ceil(round(1000 * (limits.get("cpus") or service.get("cpus") or quota_cpus), 3))
     cpu_request = round(1000 * reservations.get("cpus", 0))
-    memory_limit = int(limits.get("memory") or service.get("mem_limit") or 0)
+    memory_limit = memory_limit_of(service)
     memory_request = int(reservations.get("memory") or service.get("mem_reservation") or 0)
     for resource, limit, request, quantity in (
         ("cpu", cpu_limit, cpu_request, quantity_of_milli),

@@ -55,7 +55,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
     for group in groups:
         for member in group.members:
             configure_container(context, group, member)
-            set_docker_options(context, member)
+            set_docker_options(context, group, member)
         configure_pod(context, group)
         add_constraints(context, group)
 

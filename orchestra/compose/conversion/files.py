@@ -8,11 +8,13 @@ import posixpath
 import re
 import stat
 from collections.abc import Mapping, Sequence
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal
 
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.labels import SERVICE_LABEL, digest, dns_name
+from orchestra.compose.conversion.permissions.content import READABLE, Content, CopiedFile
+from orchestra.compose.conversion.permissions.owners import with_permissions
 from orchestra.compose.conversion.target import Files
 from orchestra.compose.model import FileObject
 from orchestra.compose.model.common import FileReference
@@ -31,24 +33,8 @@ _SECRET_FILE: Final = re.compile(
 )
 # Files that only keep an empty folder in version control, or that a file manager leaves behind.
 _PLACEHOLDERS: Final = (".gitkeep", ".keep", ".gitignore", ".DS_Store")
-_READABLE: Final = 0o444
 # With a dash and a hash, the name of a ConfigMap or a Secret is then still a DNS label.
 _STEM_LENGTH_MAX: Final = 52
-
-
-class CopiedFile(NamedTuple):
-    # Relative to the copied folder, or the file's own name.
-    path: str
-    content: bytes
-    # The permission bits.
-    mode: int
-
-
-class Content(NamedTuple):
-    """A file, or all files below a folder."""
-
-    files: Sequence[CopiedFile]
-    is_folder: bool = False
 
 
 class CannotCopy(Exception):
@@ -58,7 +44,8 @@ class CannotCopy(Exception):
 def read_content(files: Files, path: str) -> Content:
     """Reads a file or a folder. Raises: FileNotFoundError, CannotCopy."""
     try:
-        is_folder = stat.S_ISDIR(files.stat(path).mode)
+        top = files.stat(path)
+        is_folder = stat.S_ISDIR(top.mode)
         copied: list[CopiedFile] = []
         # Each entry is the path to read, and the path in the result.
         pending = [(path, "" if is_folder else re.split(r"[/\\]", path)[-1])]
@@ -89,12 +76,12 @@ def read_content(files: Files, path: str) -> Content:
                 bytes_left -= max(info.size, len(content))
                 if bytes_left < 0:
                     raise CannotCopy(f"is larger than {BYTES_MAX >> 10} KiB")
-                copied.append(CopiedFile(name, content, info.mode & 0o777))
+                copied.append(CopiedFile(name, content, info.mode & 0o777, info.owner))
     except FileNotFoundError:
         raise
     except OSError as error:
         raise CannotCopy(f"cannot be read ({error.strerror})") from None
-    return Content(sorted(copied), is_folder)
+    return Content(sorted(copied), is_folder, top)
 
 
 def looks_secret(source: str, content: Content) -> bool:
@@ -242,43 +229,21 @@ def _mount_reference(
     definition = context.project.model[section][key]
     is_secret = section == "secrets"
     if definition.get("external"):
-        mode = _mode_of(context, member, reference, path)
         name, data_key = _external_object(context, group, definition.get("name", key), (section, key))
-        item = core.KeyToPath(key=data_key, path=data_key, mode=mode or _READABLE)
+        content = Content([CopiedFile(data_key, b"", READABLE)])
+        [file] = with_permissions(context, member, reference, definition, content, target, path).files
+        item = core.KeyToPath(key=data_key, path=data_key, mode=file.mode)
         _mount_items(group, member, name, [item], target, is_secret=is_secret, is_folder=False, stem=key)
         return
-    content = _content_of(context, definition, (section, key))
-    if content is None:
+    source = _content_of(context, definition, (section, key))
+    if source is None:
         return
-    is_public_file = "file" in definition and all(file.mode & stat.S_IROTH for file in content.files)
-    mode = _mode_of(context, member, reference, path, is_public_file=is_public_file)
-    # The files belong to root, so by default every user may read them. Scripts stay executable.
-    files = [file._replace(mode=mode or _READABLE | file.mode & 0o111) for file in content.files]
-    content = content._replace(files=files)
+    content = with_permissions(context, member, reference, definition, source, target, path)
     name = mount_content(
         context, group, member, content, stem=key, target=target, is_secret=is_secret, path=(section, key)
     )
     copy, _ = context.objects["Secret" if is_secret else "ConfigMap", context.namespace, name]
     context.add_user_labels(copy.metadata, definition.get("labels", {}), (section, key, "labels"))
-
-
-def _mode_of(
-    context: Context, member: Member, reference: FileReference, path: KeyPath, *, is_public_file: bool = False
-) -> int:
-    """Returns the permissions for a secret or a config, or 0 for the default.
-
-    The copy belongs to root, so a private mode is widened if it might lock the container's user out.
-    `is_public_file` says that the source is a file that every user may read. Compose bind-mounts such a file
-    and ignores `mode`, so there the container can read it whatever its user.
-    """
-    # The specification says to ignore the write bits.
-    mode = int(reference.get("mode", "0"), 8) & 0o555
-    has_owner = reference.get("uid", "0") != "0" or reference.get("gid", "0") != "0"
-    if mode and not mode & stat.S_IROTH and (has_owner or is_public_file or member.has_other_user):
-        keys = "uid, gid and mode are" if has_owner else "mode is"
-        context.warn(path, f"{keys} not applied: the file belongs to root, and every user may read it")
-        return mode | _READABLE
-    return mode
 
 
 def _content_of(context: Context, definition: FileObject, path: KeyPath) -> Content | None:
@@ -291,7 +256,7 @@ def _content_of(context: Context, definition: FileObject, path: KeyPath) -> Cont
         if text is None:
             context.error((*path, "environment"), f"the variable {variable} is not set")
             return None
-        return Content([CopiedFile("content", text.encode(errors="surrogateescape"), _READABLE)])
+        return Content([CopiedFile("content", text.encode(errors="surrogateescape"), READABLE)])
     source = definition["file"]
     if context.target.files is None:
         inline = "environment" if path[0] == "secrets" else "content"

@@ -1,56 +1,48 @@
-"""Turns a Compose service's requests for GPUs into a limit of the resource of NVIDIA's device plugin.
+"""Converts a Compose service's requests for GPUs and other devices of the Container Device Interface (CDI).
 
-Docker lets all containers share a GPU, whereas the scheduler gives each GPU to one container, so the requests
-of a project's services may add up to more than the cluster has.
+They become the Docker option `cdiDevices`, with which all containers share a device, as under Docker. But
+where NVIDIA's device plugin runs, its GPUs may belong to other pods. There they become a limit of its
+resource, and the scheduler gives each GPU to one container.
 """
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 from typing import Final
 
+from orchestra.compose.conversion.abilities import enforces_pod_security, nodes_can_apply
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Member
 from orchestra.compose.model import Service
 from orchestra.compose.model.common import DeviceRequest
 from orchestra.compose.project import KeyPath
+from orchestra.objects.pods.isolation import CDI_DEVICES_MAX, CDI_NAME, cdi_devices_of
 from orchestra.objects.pods.resources import amounts_of
 
 # The extended resource, which is also the kind of NVIDIA's CDI devices.
 GPU: Final = "nvidia.com/gpu"
+_KIND_BY_DRIVER: Final = {"nvidia": GPU, "amd": "amd.com/gpu"}
 _CAPABILITIES: Final = frozenset(("gpu", "compute", "utility", "video", "graphics", "display", "compat32"))
 _OTHER_VENDORS: Final = "For Intel and AMD graphics, list /dev/dri under `devices`"
 
 
 def set_gpus(context: Context, member: Member) -> None:
-    """Gives the container its GPUs, or warns if no node has any."""
-    nodes = context.target.nodes
-    # Unlike the allocatable amount, the capacity stays while the device plugin restarts.
-    capacities = [amounts_of(node.status.capacity).get(GPU, 0) for node in nodes]
-    paths = []
+    """Gives the container its devices, or warns if no node has them."""
+    of_plugin: list[tuple[KeyPath, list[str]]] = []
     for keys, request in _requests(member.service):
         path = member.path(*keys)
-        if not _is_for_nvidia(request):
-            context.warn(path, f"is not applied: only NVIDIA's GPUs can be reserved. {_OTHER_VENDORS}")
-        elif nodes and not any(capacities):
-            context.warn(
-                path, f"is not applied: no node has {GPU}, from NVIDIA's device plugin. {_OTHER_VENDORS}"
-            )
-        else:
-            paths.append(path)
-            if request.get("device_ids", ["all"]) != ["all"]:
+        names = _device_names(context, request)
+        if names is None:
+            context.warn(path, f"is not applied: the drivers are nvidia, amd and cdi. {_OTHER_VENDORS}")
+        elif invalid := [name for name in names if not re.fullmatch(CDI_NAME, name)]:
+            context.error(path, f"{invalid[0]} is not the name of a CDI device, such as {GPU}=all")
+        elif names and _are_nvidia_gpus(names) and _uses_plugin(context, member):
+            of_plugin.append((path, names))
+            if request.get("device_ids", ["all"]) not in (["all"], [f"{GPU}=all"]):
                 context.warn(path, "gets as many GPUs as it names, but the device plugin chooses which")
-    # "All" becomes a number that fits on every node with GPUs.
-    all_count = min(filter(None, capacities), default=1)
-    count = _gpu_count(member.service, all_count)
-    if paths and count:
-        member.container.resources.limits[GPU].string = str(count)
-        member.container.resources.requests[GPU].string = str(count)
-        total = sum(_gpu_count(service, all_count) for service in context.services.values())
-        if nodes and total > sum(capacities):
-            context.warn(
-                paths[0],
-                f"the services need {total} GPUs, and the nodes have {sum(capacities)}, so some will wait. "
-                "To share a GPU, turn on time-slicing in NVIDIA's device plugin",
-            )
+        elif names and nodes_can_apply(context, path):
+            _add_cdi_devices(context, member, names, path)
+    if of_plugin:
+        _set_limit(context, member, of_plugin[0][0])
 
 
 def _requests(service: Service) -> Iterator[tuple[KeyPath, DeviceRequest]]:
@@ -61,28 +53,93 @@ def _requests(service: Service) -> Iterator[tuple[KeyPath, DeviceRequest]]:
     for request in service.get("gpus", ()):
         yield ("gpus",), {**request, "capabilities": ["gpu"]}
     sources = (entry.get("source", "") for entry in service.get("devices", ()))
-    named = [source.removeprefix(f"{GPU}=") for source in sources if source.startswith(f"{GPU}=")]
-    if named:
-        yield ("devices",), {"driver": "nvidia", "device_ids": named}
-    elif service.get("runtime") == "nvidia" and not reserved and not service.get("gpus"):
-        yield ("runtime",), {"driver": "nvidia"}
+    named = [source for source in sources if "=" in source and not source.startswith("/")]
+    gpus = [name for name in named if _are_nvidia_gpus([name])]
+    for names in (gpus, [name for name in named if name not in gpus]):
+        if names:
+            yield ("devices",), {"driver": "cdi", "device_ids": names}
+    if service.get("runtime") == "nvidia" and not (reserved or service.get("gpus") or gpus):
+        # The images that are made for this runtime set the variable to "all".
+        visible = service.get("environment", {}).get("NVIDIA_VISIBLE_DEVICES")
+        ids = ["all"] if visible is None else [each.strip() for each in visible.split(",") if each.strip()]
+        if ids and not {"none", "void"} & set(ids):
+            yield ("runtime",), {"driver": "nvidia", "device_ids": ids}
 
 
-def _is_for_nvidia(request: DeviceRequest) -> bool:
+def _device_names(context: Context, request: DeviceRequest) -> list[str] | None:
+    """Returns the CDI devices that a request stands for, or None if its driver is unknown."""
     driver = request.get("driver", "")
+    ids = request.get("device_ids", [])
     if driver == "cdi":
-        return all(name.startswith(f"{GPU}=") for name in request.get("device_ids", ("",)))
-    return driver == "nvidia" or (
-        not driver and not _CAPABILITIES.isdisjoint(request.get("capabilities", ()))
-    )
+        return ids
+    if not driver and not _CAPABILITIES.isdisjoint(request.get("capabilities", ())):
+        kinds = {name.partition("=")[0] for node in context.target.nodes for name in cdi_devices_of(node)}
+        driver = next((each for each, kind in _KIND_BY_DRIVER.items() if kind in kinds), "nvidia")
+    if driver not in _KIND_BY_DRIVER:
+        return None
+    count = request.get("count", -1)
+    if not ids:
+        ids = ["all"] if count < 0 else [str(index) for index in range(min(count, CDI_DEVICES_MAX))]
+    return [each if "=" in each else f"{_KIND_BY_DRIVER[driver]}={each}" for each in ids]
 
 
-def _gpu_count(service: Service, all_count: int) -> int:
+def _are_nvidia_gpus(names: Sequence[str]) -> bool:
+    return all(name.startswith(f"{GPU}=") for name in names)
+
+
+def _add_cdi_devices(context: Context, member: Member, names: Sequence[str], path: KeyPath) -> None:
+    wanted = list(dict.fromkeys((*member.options.get("cdiDevices", ()), *names)))
+    by_node = [cdi_devices_of(node) for node in context.target.nodes]
+    if not by_node or any(devices.issuperset(wanted) for devices in by_node):
+        member.options["cdiDevices"] = wanted
+        return
+    missing = [name for name in names if not any(name in devices for devices in by_node)]
+    if not missing:
+        problem = f"no single node has all of {', '.join(wanted)}"
+    elif _are_nvidia_gpus(missing):
+        command = "sudo nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml"
+        problem = (
+            f"no node has {missing[0]}. On a node with NVIDIA's driver, run `{command}`. {_OTHER_VENDORS}"
+        )
+    else:
+        problem = f"no node has a CDI spec for {missing[0]} in /etc/cdi or /var/run/cdi"
+    context.warn(path, f"is not applied: {problem}")
+
+
+def _plugin_capacities(context: Context) -> list[int]:
+    # Unlike the allocatable amount, the capacity stays while the device plugin restarts.
+    return [amounts_of(node.status.capacity).get(GPU, 0) for node in context.target.nodes]
+
+
+def _uses_plugin(context: Context, member: Member) -> bool:
+    if context.target.nodes:
+        return any(_plugin_capacities(context))
+    deployed = context.deployed_container(member.name)
+    # Pod Security allows only the plugin's GPUs.
+    return enforces_pod_security(context) or (deployed is not None and GPU in deployed[0].resources.limits)
+
+
+def _set_limit(context: Context, member: Member, path: KeyPath) -> None:
+    capacities = _plugin_capacities(context)
+    # "All" becomes a number that fits on every node with GPUs.
+    all_count = min(filter(None, capacities), default=1)
+    count = _gpu_count(context, member.service, all_count)
+    member.container.resources.limits[GPU].string = str(count)
+    member.container.resources.requests[GPU].string = str(count)
+    total = sum(_gpu_count(context, service, all_count) for service in context.services.values())
+    if capacities and total > sum(capacities):
+        context.warn(
+            path,
+            f"the services need {total} GPUs, and the nodes have {sum(capacities)}, so some will wait. "
+            "To share a GPU, turn on time-slicing in NVIDIA's device plugin, or remove the plugin",
+        )
+
+
+def _gpu_count(context: Context, service: Service, all_count: int) -> int:
     """Returns how many GPUs a service needs. Under Docker, its requests would get the same GPUs."""
     counts = [0]
     for _, request in _requests(service):
-        if _is_for_nvidia(request):
-            names = [name.removeprefix(f"{GPU}=") for name in request.get("device_ids", ())]
-            count = len(names) or request.get("count", -1)
-            counts.append(all_count if count < 0 or "all" in names else count)
+        names = _device_names(context, request) or []
+        if _are_nvidia_gpus(names):
+            counts.append(all_count if f"{GPU}=all" in names else len(names))
     return max(counts)

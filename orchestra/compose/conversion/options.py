@@ -4,15 +4,21 @@ Docker options are a pod annotation for the settings that Kubernetes lacks.
 """
 
 import posixpath
+from collections.abc import Iterator
+from typing import Final
 
+from orchestra.compose.conversion.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.containers import memory_limit_of
 from orchestra.compose.conversion.context import Context
-from orchestra.compose.conversion.gpus import GPU
-from orchestra.compose.conversion.groups import Member
+from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.model import HealthCheck
 from orchestra.compose.model.common import Ulimit
 from orchestra.compose.project import KeyPath
 from orchestra.compose.units import duration_seconds, parse_size
 from orchestra.objects.pods.docker_options import (
+    CPU_SHARES_MAX,
+    CPU_SHARES_MIN,
+    UNLIMITED,
     ContainerOptions,
     DeviceOptions,
     HealthCheckOptions,
@@ -21,8 +27,12 @@ from orchestra.objects.pods.docker_options import (
     check_options,
 )
 
+# Under Pod Security, a pod gets only the resources that a ResourceQuota can count.
+_BEYOND_QUOTAS: Final = ("cpu_shares", "mem_swappiness", "memswap_limit")
+_CGROUPS_LABEL: Final = "orchestra.dev/cgroups"
 
-def set_docker_options(context: Context, member: Member) -> None:
+
+def set_docker_options(context: Context, group: Group, member: Member) -> None:
     service = member.service
 
     def add(key: str, options: ContainerOptions) -> None:
@@ -41,14 +51,15 @@ def set_docker_options(context: Context, member: Member) -> None:
         add("ulimits", {"ulimits": {name: _ulimit(value) for name, value in service["ulimits"].items()}})
     if "sysctls" in service:
         add("sysctls", {"sysctls": service["sysctls"]})
-    if "domainname" in service:
-        add("domainname", {"domainname": service["domainname"]})
     if "device_cgroup_rules" in service:
         add("device_cgroup_rules", {"deviceCgroupRules": service["device_cgroup_rules"]})
     if "shm_size" in service:
         add("shm_size", {"shmSize": int(service["shm_size"])})
     if "oom_score_adj" in service:
         add("oom_score_adj", {"oomScoreAdj": service["oom_score_adj"]})
+    elif any(other.get("oom_score_adj", 0) > 0 for other in context.services.values()):
+        # That service is to be killed before this one, whose usual score would be even higher.
+        member.options["oomScoreAdj"] = 0
     pids = (
         service.get("deploy", {})
         .get("resources", {})
@@ -59,10 +70,69 @@ def set_docker_options(context: Context, member: Member) -> None:
         add("pids_limit", {"pidsLimit": pids})
     if member.retries:
         add("restart", {"maxRestarts": member.retries})
+    for key, options in (*_resource_options(context, member), *_name_options(context, group, member)):
+        if key in _BEYOND_QUOTAS and enforces_pod_security(context):
+            # Such a pod gets no swap in any case.
+            if options.get("swapLimit") != 0:
+                context.warn(member.path(key), "is not applied: the namespace enforces Pod Security")
+        elif nodes_can_apply(context, member.path(key)):
+            add(key, options)
+    if "domainname" in service and not _has_node_names(group):
+        add("domainname", {"domainname": service["domainname"]})
     _add_devices(context, member)
     for index, text in enumerate(service.get("tmpfs", ())):
         target, _, options = text.partition(":")
         add_tmpfs(context, member, target, options, member.path("tmpfs", index))
+
+
+def _resource_options(context: Context, member: Member) -> Iterator[tuple[str, ContainerOptions]]:
+    """Yields the keys for CPUs and swap, each with its option."""
+    service = member.service
+    if service.get("cpu_shares"):
+        yield "cpu_shares", {"cpuShares": min(max(service["cpu_shares"], CPU_SHARES_MIN), CPU_SHARES_MAX)}
+    if service.get("cpuset"):
+        yield "cpuset", {"cpuset": service["cpuset"]}
+    if "mem_swappiness" in service:
+        nodes = context.target.nodes
+        if nodes and all(node.metadata.labels.get(_CGROUPS_LABEL) == "v2" for node in nodes):
+            context.warn(member.path("mem_swappiness"), "is not applied: cgroup v2 has no such setting")
+        elif int(service["mem_swappiness"]) != -1:
+            yield "mem_swappiness", {"swappiness": int(service["mem_swappiness"])}
+    memory = memory_limit_of(service)
+    # It counts memory and swap together.
+    total = int(service.get("memswap_limit", 0))
+    path = member.path("memswap_limit")
+    if total > 0 and memory <= 0:
+        context.warn(path, "is not applied: it needs `mem_limit`")
+    elif 0 < total < memory:
+        context.error(path, "includes the memory, so it must be at least `mem_limit`")
+    elif total and memory > 0:
+        yield "memswap_limit", {"swapLimit": total - memory if total > 0 else UNLIMITED}
+
+
+def _has_node_names(group: Group) -> bool:
+    """Whether the pod has its node's host name and domain name, unless an option replaces them."""
+    return group.leader.service.get("network_mode") == "host" or _shares_uts(group)
+
+
+def _shares_uts(group: Group) -> bool:
+    return any(member.service.get("uts") == "host" for member in group.members)
+
+
+def _name_options(context: Context, group: Group, member: Member) -> Iterator[tuple[str, ContainerOptions]]:
+    """Yields the keys for the names of a pod that would have its node's, each with its option."""
+    service = member.service
+    has_host_network = group.leader.service.get("network_mode") == "host"
+    if service.get("uts") == "host" and not has_host_network:
+        yield "uts", {"hostUts": True}
+    if _shares_uts(group):
+        for key in sorted(service.keys() & {"hostname", "domainname"}):
+            context.warn(member.path(key), "is not applied: with `uts: host`, the container has the node's")
+    elif has_host_network:
+        if service.get("hostname") and member is group.leader:
+            yield "hostname", {"hostname": service["hostname"]}
+        if "domainname" in service:
+            yield "domainname", {"domainname": service["domainname"]}
 
 
 def _is_valid(context: Context, options: ContainerOptions, path: KeyPath) -> bool:
@@ -105,9 +175,7 @@ def _add_devices(context: Context, member: Member) -> None:
         path = member.path("devices", index)
         source = entry.get("source", "")
         if "=" in source and not source.startswith("/"):
-            # `gpus.py` converts the names of NVIDIA's GPUs.
-            if not source.startswith(f"{GPU}="):
-                context.warn(path, "is not applied: a pod cannot name a CDI device, so name a path in /dev")
+            # `gpus.py` converts the names of CDI devices.
             continue
         device = DeviceOptions(source=source)
         if entry.get("target", source) != source:

@@ -96,11 +96,10 @@ def _set_hostname(context: Context, group: Group, member: Member) -> None:
     path = member.path("hostname")
     if wanted is None:
         return
-    if spec.hostNetwork:
-        context.warn(path, "is not applied: a container in the host's network has the node's host name")
-    elif member is not group.leader:
+    if member is not group.leader:
         context.warn(path, f"is not applied: the container has the host name of {group.leader.name}")
-    else:
+    elif not spec.hostNetwork:
+        # With the host's network, the name is a Docker option.
         # A StatefulSet overwrites `spec.hostname`, but not this field.
         spec.hostnameOverride = wanted.lower() if is_hostname(wanted.lower()) else dns_name(wanted)
         if spec.hostnameOverride != wanted:

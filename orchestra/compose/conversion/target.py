@@ -36,6 +36,8 @@ class FileInfo(NamedTuple):
     # `st_mode`: the file's type and its permissions.
     mode: int
     size: int
+    # The uid and the gid. None on macOS and Windows, whose users mean nothing to a container.
+    owner: tuple[int, int] | None = None
 
 
 class Files(Protocol):

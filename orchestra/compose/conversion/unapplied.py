@@ -24,11 +24,8 @@ _SERVICE_KEYS: Final = {
     "cgroup_parent": "the node chooses the container's control group",
     "cpu_rt_period": _NO_REAL_TIME,
     "cpu_rt_runtime": _NO_REAL_TIME,
-    "cpu_shares": "a container's share of the CPU follows deploy.resources.reservations.cpus",
-    "cpuset": "containers run on all cores. `cpus` limits how much of them they use",
     "credential_spec": "it is for Windows containers",
     "mac_address": _ONE_INTERFACE,
-    "mem_swappiness": "the node's own setting for swap applies",
     "oom_kill_disable": "a container that exceeds its memory limit is always killed",
     "storage_opt": "the size of a container's writable layer is not limited",
 }
@@ -115,16 +112,6 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
         _warn(context, (*path, "isolation"), "it is for Windows containers")
     if service.get("userns_mode", "host") != "host":
         _warn(context, (*path, "userns_mode"), "containers have the node's user ids")
-    if service.get("uts") == "host" and service.get("network_mode") != "host":
-        _warn(context, (*path, "uts"), "only a container with `network_mode: host` has the node's host name")
-    memory = (
-        service.get("deploy", {})
-        .get("resources", {})
-        .get("limits", {})
-        .get("memory", service.get("mem_limit"))
-    )
-    if service.get("memswap_limit", memory) != memory:
-        _warn(context, (*path, "memswap_limit"), "a container gets no swap beyond its memory limit")
     if service.get("logging", {}).get("driver", "local") not in ("json-file", "local"):
         _warn(
             context, (*path, "logging"), "the node keeps the container's output, for `orchestra compose logs`"

@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NotRequired, TypedDict, cast
 
 from orchestra.objects import names
-from orchestra.objects.pods.isolation import DOCKER_OPTIONS, IPC_SYSCTLS
+from orchestra.objects.pods.isolation import CDI_NAME, DOCKER_OPTIONS, IPC_SYSCTLS
 from orchestra.pb import core
 
 # The value of a ulimit that has no limit.
@@ -30,6 +30,9 @@ TMPFS_FLAGS: Final = (
     "noatime", "diratime", "nodiratime", "relatime", "norelatime", "strictatime", "nostrictatime",
 )  # fmt: skip
 DOMAIN_NAME_SYSCTL: Final = "kernel.domainname"
+# The kernel's range for `cpuShares`.
+CPU_SHARES_MIN: Final = 2
+CPU_SHARES_MAX: Final = 262_144
 
 _ANNOTATION_CHARACTERS_MAX: Final = 64 << 10
 _ITEMS_MAX: Final = 256
@@ -42,6 +45,7 @@ _SECONDS_MAX: Final = 365 * 24 * 3600
 _PIDS_MAX: Final = 4 << 20
 # The kernel's limit for a domain name.
 _DOMAIN_NAME_BYTES_MAX: Final = 64
+_CPU_RANGE: Final = r"[0-9]{1,4}(-[0-9]{1,4})?"
 
 
 class HealthCheckOptions(TypedDict, total=False):
@@ -83,6 +87,19 @@ class TmpfsOptions(TypedDict):
     options: NotRequired[list[str]]
 
 
+class FileOptions(TypedDict):
+    """The owner of a file or a folder from a ConfigMap or a Secret. The container gets a copy of its own."""
+
+    # A mountPath, or a file below one that has another owner than its folder.
+    target: str
+    uid: NotRequired[int]
+    gid: NotRequired[int]
+    # The permission bits of a folder. A file has those of its item in the volume.
+    mode: NotRequired[int]
+    # Whether the container may change its copy. Only for a mount of a single file.
+    writable: NotRequired[bool]
+
+
 class ContainerOptions(TypedDict, total=False):
     """The options of one container. Most are named after the flags of `docker run`."""
 
@@ -115,6 +132,20 @@ class ContainerOptions(TypedDict, total=False):
     oomScoreAdj: int
     # With the restartPolicy OnFailure: how often the container is restarted after a failure. 0 sets no limit.
     maxRestarts: int
+    # The container's weight on a busy CPU.
+    cpuShares: int
+    # The CPUs that it runs on, such as "0-2,5".
+    cpuset: str
+    # The bytes of swap beyond its memory limit, or UNLIMITED. The default is as many as that limit.
+    swapLimit: int
+    swappiness: int
+    # The host name of a pod with hostNetwork, which otherwise has its node's.
+    hostname: str
+    # Whether the pod shares its node's host name and domain name.
+    hostUts: bool
+    # Devices in the node's CDI specs, such as "nvidia.com/gpu=all". Any number of containers can share one.
+    cdiDevices: list[str]
+    files: list[FileOptions]
 
 
 class InvalidOptions(ValueError):
@@ -151,6 +182,12 @@ def sysctls_of(options: ContainerOptions) -> dict[str, str]:
     """Returns a container's sysctls by their dotted names. The option `domainname` is one of them."""
     sysctls = {DOMAIN_NAME_SYSCTL: options["domainname"]} if options.get("domainname") else {}
     return sysctls | {name.replace("/", "."): value for name, value in options.get("sysctls", {}).items()}
+
+
+def cpus_of(cpuset: str) -> set[int]:
+    """Returns the numbers of the CPUs in a valid `cpuset`."""
+    ranges = (each.split("-") for each in cpuset.split(","))
+    return {cpu for ends in ranges for cpu in range(int(ends[0]), int(ends[-1]) + 1)}
 
 
 def check_options(options: object, path: str) -> None:
@@ -265,6 +302,12 @@ def _device_problem(text: str) -> str | None:
     return None if is_below_dev or text.rstrip("/") == "/dev" else "must be a path below /dev"
 
 
+def _cpuset_problem(text: str) -> str | None:
+    if re.fullmatch(f"{_CPU_RANGE}(,{_CPU_RANGE})*", text) and all(map(cpus_of, text.split(","))):
+        return None
+    return "must be a list of CPUs, such as 0-2,5"
+
+
 def _sysctl_problem(name: str) -> str | None:
     dotted = name.replace("/", ".")
     if not dotted.startswith(("net.", *IPC_SYSCTLS)) and dotted != DOMAIN_NAME_SYSCTL:
@@ -320,6 +363,16 @@ _TMPFS = _object(
     },
     required="target",
 )
+_FILE = _object(
+    {
+        "target": _text(_target_problem),
+        "uid": _integer(0, _ID_MAX),
+        "gid": _integer(0, _ID_MAX),
+        "mode": _integer(0, 0o777),
+        "writable": _boolean,
+    },
+    required="target",
+)
 _CONTAINER = _object({
     "user": _text(_user_problem, 256),
     "groupAdd": _list(_text(_group_problem, 256)),
@@ -342,4 +395,14 @@ _CONTAINER = _object({
     "pidsLimit": _integer(-1, _PIDS_MAX),
     "oomScoreAdj": _integer(-1000, 1000),
     "maxRestarts": _integer(0, _INTEGER_MAX),
+    "cpuShares": _integer(CPU_SHARES_MIN, CPU_SHARES_MAX),
+    "cpuset": _text(_cpuset_problem, 128),
+    "swapLimit": _integer(UNLIMITED, _INTEGER_MAX),
+    "swappiness": _integer(0, 100),
+    "hostname": _matching(
+        f"[!-~]{{1,{_DOMAIN_NAME_BYTES_MAX}}}", f"a name of at most {_DOMAIN_NAME_BYTES_MAX} characters"
+    ),
+    "hostUts": _boolean,
+    "cdiDevices": _list(_matching(CDI_NAME, "a CDI device, such as nvidia.com/gpu=all")),
+    "files": _list(_FILE),
 })  # fmt: skip

@@ -47,6 +47,15 @@ DOCKER_SOCKET_FILE = "docker.sock"
 DEPLOYERS = "orchestra.dev/deployers"
 # The field manager with which the command line and the dashboard deploy Compose projects.
 COMPOSE_FIELD_MANAGER = "orchestra-compose"
+# The node label with the revision of the Docker options that its agent knows. An agent refuses a pod with an
+# option that it does not know. The first revision has no label.
+OPTIONS_REVISION_LABEL = "orchestra.dev/docker-options-revision"
+OPTIONS_REVISION = 2
+# The Node annotation that lists the devices in the node's CDI specs, separated by commas.
+CDI_DEVICES = "orchestra.dev/cdi-devices"
+# The most names in that annotation, and the pattern of each.
+CDI_DEVICES_MAX = 256
+CDI_NAME = r"[-A-Za-z0-9_.]{1,100}/[-A-Za-z0-9_.]{1,63}=[-A-Za-z0-9_.:]{1,100}"
 # Admission adds this annotation to a pod whose namespace enforces the Pod Security level `baseline` or
 # `restricted`. The value is that level. An update of the pod cannot remove it.
 CONFINED = "orchestra.dev/pod-security"
@@ -67,6 +76,15 @@ IPC_SYSCTLS = ("kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue.")
 def is_confined(pod: core.Pod) -> bool:
     """Whether the pod was admitted under the Pod Security level `baseline` or `restricted`."""
     return CONFINED in pod.metadata.annotations
+
+
+def may_name_cdi_devices(pod: core.Pod) -> bool:
+    """Whether the pod's Docker options may have `cdiDevices`. This saves parsing those of all other pods."""
+    return "cdiDevices" in pod.metadata.annotations.get(DOCKER_OPTIONS, "")
+
+
+def cdi_devices_of(node: core.Node) -> frozenset[str]:
+    return frozenset(filter(None, node.metadata.annotations.get(CDI_DEVICES, "").split(",")))
 
 
 def why_own_network(pod: core.Pod) -> str:

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from orchestra_agent.plugins.cdi.resolution import SPEC_FOLDERS, SpecFile
+from orchestra_agent.plugins.cdi.resolution import SpecFile
 from orchestra_agent.plugins.cdi.specs import InvalidSpec, parse_spec
+from orchestra_agent.plugins.contract import SPEC_FOLDERS
 
 _FILE_BYTES_MAX: Final = 4 << 20
 # How many parsed files are cached. A DRA driver writes one for each claim.

@@ -6,10 +6,8 @@ from typing import Final
 
 from orchestra_agent.plugins.cdi.edits import ContainerEdits
 from orchestra_agent.plugins.cdi.specs import Spec
-from orchestra_agent.plugins.contract import DeviceFailure
+from orchestra_agent.plugins.contract import SPEC_FOLDERS, DeviceFailure
 
-# In the order of rising priority.
-SPEC_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
 _ANNOTATION_PREFIX: Final = "cdi.k8s.io/"
 # How many invalid files a message names.
 _PROBLEMS_SHOWN_MAX: Final = 3

@@ -179,6 +179,7 @@ def looser_limits(before: ResourceLimits, after: ResourceLimits) -> ResourceLimi
         cpu_limit=looser(before.cpu_limit, after.cpu_limit),
         memory=looser(before.memory, after.memory),
         pids=looser(before.pids, after.pids),
+        swap=after.swap,
     )
 
 

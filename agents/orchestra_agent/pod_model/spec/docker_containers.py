@@ -19,6 +19,7 @@ from orchestra.objects.pods.docker_options import (
     ContainerOptions,
     InvalidOptions,
     TmpfsOptions,
+    cpus_of,
     parse_options,
     sysctls_of,
 )
@@ -33,12 +34,18 @@ if TYPE_CHECKING:
 
 # The options that need no image. The others are ignored for a container that runs on the node's own files.
 _WITHOUT_IMAGE = (
+    "cdiDevices",
+    "cpuShares",
     "domainname",
     "healthcheck",
     "hostGateway",
+    "hostname",
+    "hostUts",
     "maxRestarts",
     "oomScoreAdj",
     "pidsLimit",
+    "swapLimit",
+    "swappiness",
     "sysctls",
 )
 _SHM = "/dev/shm"
@@ -92,6 +99,31 @@ def normalized(path: str) -> str:
 
 
 # -- the sandbox ---------------------------------------------------------------------------------
+
+
+def with_host_names(
+    spec: SandboxSpec, options_by_container: Mapping[str, ContainerOptions], node_hostname: str
+) -> SandboxSpec:
+    """Chooses between the node's UTS namespace and one of the pod's own, where the options do."""
+    entries = options_by_container.values()
+    hostname = chosen_hostname(options_by_container, node_hostname)
+    if spec.host_names and any(DOMAIN_NAME_SYSCTL in sysctls_of(options) for options in entries):
+        hostname = hostname or node_hostname
+    if not hostname:
+        return spec
+    files = {**spec.files, "/etc/hostname": f"{hostname}\n"}
+    is_shared = any(options.get("hostUts") for options in entries)
+    return replace(spec, hostname=hostname, host_names=is_shared, files=files)
+
+
+def chosen_hostname(options_by_container: Mapping[str, ContainerOptions], node_hostname: str) -> str:
+    """Returns the host name that the options give the pod, or "" if it has its usual one."""
+    for options in options_by_container.values():
+        if options.get("hostUts"):
+            return node_hostname
+        if "hostname" in options:
+            return options["hostname"]
+    return ""
 
 
 def with_sandbox_options(
@@ -178,6 +210,25 @@ def rlimits_of(
         else:
             rlimits.append((name, soft, hard))
     return tuple(rlimits), warnings
+
+
+def allowed_cpus(options: ContainerOptions, available: set[int]) -> tuple[int, ...]:
+    """Returns the value for `Security.cpus`. Raises: SecurityFailure if the node has none of them."""
+    if "cpuset" not in options:
+        return ()
+    cpus = cpus_of(options["cpuset"]) & available
+    if not cpus:
+        known = f"its CPUs are {min(available)} to {max(available)}"
+        raise SecurityFailure(
+            warning("cpuset", f"this node has none of the CPUs {options['cpuset']}: {known}")
+        )
+    return tuple(sorted(cpus))
+
+
+def ignored_when_confined(options: ContainerOptions) -> list[str]:
+    """Returns the warnings for a pod that was admitted under Pod Security."""
+    why = "it is ignored, because the namespace enforces Pod Security"
+    return [warning(key, why) for key in ("cpuShares", "swapLimit", "swappiness") if options.get(key)]
 
 
 def oom_score_of(options: ContainerOptions, usual: int, lowest: int) -> tuple[int, list[str]]:

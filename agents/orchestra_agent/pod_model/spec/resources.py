@@ -5,6 +5,9 @@ An "amount" is a quantity as an integer: CPU in millicores, and memory in bytes.
 Source: Kubernetes' pkg/kubelet/cm (ResourceConfigForPod) and pkg/kubelet/qos (GetContainerOOMScoreAdjust).
 """
 
+from dataclasses import replace
+
+from orchestra.objects.pods.isolation import is_confined
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.resources import amounts_of, huge_page_amounts, pod_amounts, pod_limits
 from orchestra.pb import core
@@ -14,6 +17,10 @@ from orchestra_agent.runtime.contract import ResourceLimits
 # oom_score_adj ranges from -1000 (never killed) to 1000 (killed first). The agent's own processes have -999.
 _GUARANTEED_SCORE = -997
 _BEST_EFFORT_SCORE = 1000
+# Docker's default CPU weight, and the request whose weight it gives a pod. So containers with Docker
+# options keep their proportions, and do not outweigh the pods that have a usual request.
+_DOCKER_SHARES = 1024
+_DOCKER_SHARES_MILLIS = 100
 
 
 def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits:
@@ -26,14 +33,24 @@ def container_limits(pod: core.Pod, container: core.Container) -> ResourceLimits
     pod_level = amounts_of(pod.spec.resources.limits)
     cpu = limits.get("cpu") or pod_level.get("cpu", 0)
     memory = limits.get("memory") or pod_level.get("memory", 0)
-    docker_options = docker_options_of(pod).get(container.name)
-    pids = max(0, docker_options.get("pidsLimit", 0)) if docker_options else 0
-    return ResourceLimits(
+    usual = ResourceLimits(
         cpu_request=requests.get("cpu", cpu),
         cpu_limit=cpu,
         memory=memory,
-        pids=pids,
         huge_pages=tuple(huge_page_amounts(pod_level | limits).items()),
+    )
+    options = docker_options_of(pod).get(container.name)
+    if options is None:
+        return usual
+    limited = replace(usual, pids=max(0, options.get("pidsLimit", 0)))
+    if is_confined(pod):
+        # A weight or swap would give the pod more than its ResourceQuota has been charged for.
+        return limited
+    return replace(
+        limited,
+        swap=options.get("swapLimit", memory) if memory else 0,
+        cpu_shares=options.get("cpuShares", _DOCKER_SHARES),
+        swappiness=options.get("swappiness"),
     )
 
 
@@ -41,8 +58,15 @@ def limits_of_pod(pod: core.Pod, pids: int) -> ResourceLimits:
     """Returns the limits of the pod's cgroup. `pids` limits its processes and threads; 0 means no limit."""
     limits = pod_limits(pod.spec)
     requests = pod_amounts(pod.spec, "requests")
+    of_containers = []
+    if docker_options_of(pod):
+        sidecars = [each for each in pod.spec.initContainers if each.restartPolicy == "Always"]
+        of_containers = [container_limits(pod, each) for each in (*sidecars, *pod.spec.containers)]
+    shares = sum(each.cpu_shares for each in of_containers)
+    swaps = [each.swap for each in of_containers]
     return ResourceLimits(
-        cpu_request=requests.get("cpu", 0),
+        cpu_request=max(requests.get("cpu", 0), shares * _DOCKER_SHARES_MILLIS // _DOCKER_SHARES),
+        swap=-1 if -1 in swaps else sum(swaps),
         cpu_limit=limits.get("cpu", 0),
         memory=limits.get("memory", 0),
         pids=pids,

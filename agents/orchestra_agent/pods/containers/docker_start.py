@@ -10,6 +10,7 @@ Such a container keeps these files for all its runs, in the folder `PodDirectory
                      populate no volumes: they would copy from a layer that the program has changed.
     image            the image as the pod's spec named it at the last start.
     volume-PATH      the anonymous volume for one VOLUME of the image. PATH is a hash of its path.
+    file-PATH        the copy of a ConfigMap's file for the option `files`.
 """
 
 import contextlib
@@ -33,6 +34,7 @@ from orchestra_agent.pod_model.lifecycle.health import HealthCheck, merged_check
 from orchestra_agent.pod_model.spec import docker_containers
 from orchestra_agent.pod_model.spec.docker_containers import DeviceRule, normalized, warning
 from orchestra_agent.pod_model.spec.security import SecurityFailure
+from orchestra_agent.pods.containers.owned_files import with_owned_files
 from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.runtime.contract import ContainerSpec, Security, VolumeMount
 from orchestra_agent.runtime.spawner.linux import syscalls
@@ -117,8 +119,10 @@ class DockerStart:
         self._image = replace(images.image, config=config)
         return replace(images, image=self._image)
 
-    def complete(self, spec: ContainerSpec) -> ContainerSpec:
+    def complete(self, spec: ContainerSpec, spawner_root: str) -> ContainerSpec:
         """Adds the remaining options to the spec. It blocks. Raises: SecurityFailure, OSError."""
+        if is_confined(self._pod):
+            self.warnings += docker_containers.ignored_when_confined(self._options)
         score, warnings = docker_containers.oom_score_of(
             self._options, spec.oom_score, self._lowest_oom_score(spec.oom_score)
         )
@@ -141,6 +145,10 @@ class DockerStart:
         if self._populated_marker(self._image.id).exists():
             # A volume in memory is empty again after a reboot.
             to_populate = [mount for mount in to_populate if mount.kind == "memory"]
+        mounts, warnings = with_owned_files(
+            spec.mounts, self._options.get("files", ()), self._kept, spawner_root
+        )
+        self.warnings += warnings
         devices, rules = self._devices()
         settings: DockerSettings = {
             "layer": str(layer.relative_to(spec.scratch)),
@@ -152,14 +160,23 @@ class DockerStart:
         }
         return replace(
             spec,
-            environment={"TERM": "xterm", **spec.environment} if spec.tty else spec.environment,
-            mounts=(*spec.mounts, *anonymous),
+            environment=self._environment(spec),
+            mounts=(*mounts, *anonymous),
             oom_score=score,
             security=self._security(spec.security, self._image.config.user),
             # The anonymous volumes replace the directories that the runtime would create for a single run.
             root=replace(spec.root, image_volumes=()),
             docker=settings,
         )
+
+    def _environment(self, spec: ContainerSpec) -> dict[str, str]:
+        environment = {"TERM": "xterm", **spec.environment} if spec.tty else dict(spec.environment)
+        hostname = docker_containers.chosen_hostname(
+            docker_containers.readable_options(self._pod), os.uname().nodename
+        )
+        if hostname and all(variable.name != "HOSTNAME" for variable in self._container.env):
+            environment["HOSTNAME"] = hostname
+        return environment
 
     def started(self) -> None:
         """Notes that the container's program has started. Raises: OSError."""
@@ -243,7 +260,8 @@ class DockerStart:
             raise SecurityFailure(warning("groupAdd", f"/etc/subgid gives this agent no id above {highest}"))
         rlimits, warnings = docker_containers.rlimits_of(self._options, self._rlimit_ceilings())
         self.warnings += warnings
-        return replace(security, rlimits=rlimits)
+        cpus = docker_containers.allowed_cpus(self._options, os.sched_getaffinity(0))
+        return replace(security, rlimits=rlimits, cpus=cpus)
 
     def _may_exceed_node_limits(self) -> bool:
         """Whether the container may get higher hard limits than the agent has."""

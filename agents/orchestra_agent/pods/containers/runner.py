@@ -262,7 +262,7 @@ class ContainerRunner:
         )
         spec = await (self._blocking.run(build_spec) if may_use_file_server else in_daemon_thread(build_spec))
         if docker is not None:
-            spec = await asyncio.to_thread(docker.complete, spec)
+            spec = await asyncio.to_thread(docker.complete, spec, context.runtime.spawner_root)
             for message in docker.warnings:
                 self._record(instruction.container, "Warning", "FieldIgnored", message)
         spec = with_apparmor_profile(

@@ -4,13 +4,19 @@ This module is imported only for a pod with the annotation `orchestra.dev/docker
 """
 
 import ipaddress
+import os
 from collections.abc import Callable
 
 from orchestra.objects.copying import copy_of
 from orchestra.pb import core
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
-from orchestra_agent.pod_model.spec.docker_containers import allowed_options, warning, with_sandbox_options
+from orchestra_agent.pod_model.spec.docker_containers import (
+    allowed_options,
+    warning,
+    with_host_names,
+    with_sandbox_options,
+)
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.runtime.contract import SandboxSpec
@@ -33,7 +39,8 @@ def docker_sandbox_spec(
         if network.has_own_namespace and ipaddress.ip_address(address).is_loopback:
             why = f"an agent without root needs a node address other than {address} for that"
             warnings.append(warning("hostGateway", f"the pod cannot reach its node: {why}"))
-    spec, ignored = with_sandbox_options(build(with_aliases), options_by_container, network.addresses[0])
+    spec = with_host_names(build(with_aliases), options_by_container, os.uname().nodename)
+    spec, ignored = with_sandbox_options(spec, options_by_container, network.addresses[0])
     warnings += ignored
     if context.runtime.isolation != "namespaces" and (names or spec.sysctls):
         warnings.append(

@@ -39,6 +39,7 @@ _SECURITY: request_parts.SecuritySettings = {
     "new_privileges": False, "read_only": False, "unmasked": False, "seccomp": "", "devices": (),
     "image_user": "", "confined": False, "keeps_groups": False, "of_image": False, "apparmor": "",
     "hides_accounts": False, "is_ambient": False, "is_batch": False, "group_names": (), "rlimits": (),
+    "cpus": (),
 }  # fmt: skip
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",

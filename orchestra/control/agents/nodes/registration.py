@@ -3,6 +3,7 @@
 Unlike a kubelet, an agent does not write its own Node: the leader does, from the agent's messages.
 """
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -24,6 +25,7 @@ from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
+from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.objects.volumes import MIRRORS_SUPPORTED
@@ -129,12 +131,20 @@ def _update_resources_annotation(node: core.Node, register: agent.Register) -> b
 
 
 def update_devices_annotation(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
-    """Records which extended resources come from device plugins. Returns whether that has changed."""
-    names = ",".join(sorted(filter(is_extended, report.device_capacity)))
-    before = node.metadata.annotations.pop(DEVICE_RESOURCES, "")
-    if names:
-        node.metadata.annotations[DEVICE_RESOURCES] = names
-    return before != names
+    """Records the resources of device plugins, and the CDI devices. Returns whether either has changed."""
+    cdi_devices = [name for name in report.cdi_devices[:CDI_DEVICES_MAX] if re.fullmatch(CDI_NAME, name)]
+    has_changed = _set_names(node, CDI_DEVICES, cdi_devices)
+    if report.device_capacity or isinstance(report, agent.Register):
+        has_changed |= _set_names(node, DEVICE_RESOURCES, filter(is_extended, report.device_capacity))
+    return has_changed
+
+
+def _set_names(node: core.Node, annotation: str, names: Iterable[str]) -> bool:
+    text = ",".join(sorted(names))
+    before = node.metadata.annotations.pop(annotation, "")
+    if text:
+        node.metadata.annotations[annotation] = text
+    return before != text
 
 
 def _update_devices(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:

@@ -39,9 +39,8 @@ class NodeStatusWriter:
             self._wake.clear()
             merge_into_status = partial(update_report, report=self._newest)
             try:
-                if self._newest.device_capacity:
-                    annotate = partial(update_devices_annotation, report=self._newest)
-                    await self._objects.mutate(NODE, "", self._node, annotate)
+                annotate = partial(update_devices_annotation, report=self._newest)
+                await self._objects.mutate(NODE, "", self._node, annotate)
                 await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:
                 # The Node was deleted. The master then closes the session, and the agent registers again.

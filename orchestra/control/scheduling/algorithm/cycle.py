@@ -137,9 +137,8 @@ class SchedulingCycle:
                     by_reason = {affinity.REJECTION_REASON: nodes.all ^ node.bit, reason: node.bit}
         else:
             # The result is cached under `key`, so the key must have every field of the shape that a node
-            # filter reads. `isolation`, `needs_pod_network` and `policy` are read by the node filters that
-            # only Orchestra has.
-            needs = shape.isolation, shape.needs_pod_network, shape.policy
+            # filter reads. Those in `needs` are read by the node filters that only Orchestra has.
+            needs = shape.isolation, shape.cdi_devices, shape.needs_pod_network, shape.policy
             key = "node filters", shape.node_selector, shape.affinity_bytes, shape.tolerations, needs
             by_reason = nodes.partition(key, partial(_node_filter_reason, shape))
         return volumes.apply_volume_constraints(by_reason, shape, nodes)

@@ -15,6 +15,7 @@ from typing import Any, Final, TypeVar
 from orchestra.control.scheduling.model.node_sets import ChangeLog, NodesByValue, NodeSet, toggle_nodes
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 from orchestra.control.scheduling.model.work_budget import WorkBudget
+from orchestra.objects.pods.isolation import cdi_devices_of
 from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.volumes.mirror_support import why_unsupported
@@ -34,6 +35,7 @@ class NodeView:
     __slots__ = (
         "allocatable",
         "bit",
+        "cdi_devices",
         "has_pod_network",
         "host_ports",
         "images",
@@ -58,6 +60,7 @@ class NodeView:
         # The NodeSet that contains only this node.
         self.bit: NodeSet = 1 << number
         self.labels: Mapping[str, str] = {}
+        self.cdi_devices: frozenset[str] = frozenset()
         self.taints: tuple[Taint, ...] = ()
         self.unschedulable = False
         self.ready = False
@@ -87,6 +90,7 @@ class NodeView:
         self.allocatable = amounts_of(node.status.allocatable)
         self.pods_allowed = self.allocatable.pop("pods", DEFAULT_PODS_ALLOWED)
         self.labels = dict(node.metadata.labels)
+        self.cdi_devices = cdi_devices_of(node)
         self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
         self.unschedulable = node.spec.unschedulable
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)
@@ -101,6 +105,7 @@ class NodeView:
         network = self.has_pod_network, self.why_no_policies
         return (
             self.labels,
+            self.cdi_devices,
             self.taints,
             self.unschedulable,
             self.ready,

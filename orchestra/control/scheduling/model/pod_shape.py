@@ -14,7 +14,7 @@ from typing import NamedTuple
 from orchestra.control.scheduling.model.placement_rules import NO_RULES, PlacementRules, rules_of
 from orchestra.control.scheduling.model.shape_keys import excerpt_of
 from orchestra.objects.pods.images import images_of
-from orchestra.objects.pods.isolation import runtime_requirements, why_own_network
+from orchestra.objects.pods.isolation import may_name_cdi_devices, runtime_requirements, why_own_network
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.network import long_running_containers, long_running_ports
 from orchestra.objects.pods.resources import amount_of, pod_amounts
@@ -83,6 +83,8 @@ class PodShape:
     owner: str = ""
     # The features that the pod needs from the node's container runtime, such as "privileged".
     isolation: tuple[str, ...] = ()
+    # The devices that its Docker options name, sorted.
+    cdi_devices: tuple[str, ...] = ()
     # Why the pod needs a network namespace of its own, such as "net.* sysctls", or "". Such a pod must avoid
     # the nodes that, unlike in Kubernetes, run all their pods in the host's network.
     needs_pod_network: str = ""
@@ -190,6 +192,7 @@ def read_shape(pod: core.Pod, policy: str = "") -> PodShape:
         host_network=spec.hostNetwork,
         owner=owners[0] if owners else "",
         isolation=runtime_requirements(pod),
+        cdi_devices=_cdi_devices(pod),
         needs_pod_network=why_own_network(pod),
         policy=policy,
         images=tuple(images_of(spec)),
@@ -245,3 +248,16 @@ def without_inter_pod_rules(shape: PodShape) -> PodShape:
 def is_for_this_scheduler(spec: core.PodSpec) -> bool:
     """Whether this scheduler should place the pod now: it names no other scheduler and has no gates."""
     return spec.schedulerName in ("", SCHEDULER_NAME) and not spec.schedulingGates
+
+
+def _cdi_devices(pod: core.Pod) -> tuple[str, ...]:
+    if not may_name_cdi_devices(pod):
+        return ()
+    from orchestra.objects.pods.docker_options import InvalidOptions, options_of
+
+    try:
+        options = options_of(pod).values()
+    except InvalidOptions:
+        # A master of an earlier release has admitted the pod. Its node will report the problem.
+        return ()
+    return tuple(sorted({name for each in options for name in each.get("cdiDevices", ())}))

@@ -20,10 +20,13 @@ from orchestra.objects.pods.isolation import (
 
 
 class NodeIsolation:
-    """Rejects a node whose container runtime lacks a feature that the pod requires."""
+    """Rejects a node whose container runtime lacks a feature or a CDI device that the pod requires."""
 
     def rejection_reason(self, shape: PodShape, node: NodeView) -> str | None:
         """Returns a reason such as `node(s) couldn't provide readOnlyRootFilesystem`, or None."""
+        for name in shape.cdi_devices:
+            if name not in node.cdi_devices:
+                return f"node(s) didn't have the CDI device {name}"
         if not shape.isolation:
             return None
         labels = node.labels

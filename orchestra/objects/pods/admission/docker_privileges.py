@@ -22,6 +22,10 @@ def forbidden_by_baseline(options: ContainerOptions) -> Iterator[str]:
         yield "devices"
     if options.get("deviceCgroupRules"):
         yield "deviceCgroupRules"
+    if options.get("cdiDevices"):
+        yield "cdiDevices"
+    if options.get("hostUts"):
+        yield "hostUts"
     for name in options.get("sysctls", {}):
         if name not in SAFE_SYSCTLS:
             yield f"the sysctl {name}"

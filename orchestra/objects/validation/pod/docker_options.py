@@ -11,6 +11,7 @@ from orchestra.objects.pods.docker_options import (
     sysctls_of,
 )
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS, IPC_SYSCTLS
+from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
@@ -40,15 +41,22 @@ def _problems(options_by_container: dict[str, ContainerOptions], spec: core.PodS
     }
     # All containers share the pod's namespaces, and so its sysctls.
     sysctls = {each.name.replace("/", "."): each.value for each in spec.securityContext.sysctls}
+    has_host_uts = any(options.get("hostUts") for options in options_by_container.values())
     for name, options in options_by_container.items():
         if name not in containers:
             yield f"the pod has no container {name[:100]!a}"
             continue
         for problem in _mount_problems(options, containers[name], writable_volumes):
             yield f"{name}.{problem}"
+        if "hostname" in options and (has_host_uts or not spec.hostNetwork):
+            yield f"{name}: hostname is only for a pod with hostNetwork, and without hostUts"
+        if options.get("hostUts") and has_user_namespace(spec):
+            yield f"{name}: hostUts may not be set when hostUsers is false"
         for sysctl, value in sysctls_of(options).items():
-            if spec.hostNetwork and sysctl.startswith(("net.", DOMAIN_NAME_SYSCTL)):
+            if spec.hostNetwork and sysctl.startswith("net."):
                 yield f"{name}: {sysctl} may not be set when hostNetwork is true"
+            elif has_host_uts and sysctl == DOMAIN_NAME_SYSCTL:
+                yield f"{name}: {sysctl} may not be set when hostUts is true"
             elif spec.hostIPC and sysctl.startswith(IPC_SYSCTLS):
                 yield f"{name}: {sysctl} may not be set when hostIPC is true"
             elif sysctls.setdefault(sysctl, value) != value:

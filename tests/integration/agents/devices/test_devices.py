@@ -9,12 +9,13 @@ import pytest_asyncio
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.objects.kinds import NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
-from orchestra.objects.pods.isolation import CONFINED
+from orchestra.objects.pods.isolation import CONFINED, cdi_devices_of
 from orchestra.pb import pod_resources_pb2
 from orchestra_agent.plugins.sockets import PluginConnection
 from tests.conformance.place import is_over, is_running, names
 from tests.integration.agents.devices.plugins import (
     ALLOWED,
+    CDI_FOLDER,
     DENIED,
     MAJOR,
     DevicePlugin,
@@ -27,6 +28,7 @@ from tests.integration.agents.devices.plugins import (
     until_event,
     write_spec,
 )
+from tests.integration.compose.site import Folder
 from tests.needs import needs_root
 from tests.waiting import until
 
@@ -202,6 +204,38 @@ async def test_a_cdi_spec_edits_the_container_and_runs_its_hooks(place, tmp_path
     annotated = job("annotated", app("echo [$OWN]", resources={"limits": {"example.com/none": 0}}))
     annotated["metadata"]["annotations"] = {"cdi.k8s.io/pod": "example.com/hooked=good"}
     assert await place.output(annotated) == "[]\n"
+
+
+async def test_compose_services_share_a_cdi_device_without_a_plugin(place, tmp_path, monkeypatch):
+    gpu = {
+        "env": ["GPU=shared"],
+        "deviceNodes": [{"path": "/dev/gpu", "type": "c", "major": MAJOR, "minor": 9}],
+    }
+    write_spec("amd", "amd.com/gpu", {"all": gpu})
+    await place.until(NODE, "n1", lambda found: "amd.com/gpu=all" in cdi_devices_of(found))
+    monkeypatch.setenv("ORCHESTRA_SERVER", place.cluster.server)
+    folder = Folder(tmp_path / "gpus")
+    probe = "image: 'app:1', command: [sh, -c, 'echo [$$GPU] $$(cat /dev/gpu 2>&1)']"
+    folder.write(
+        "compose.yaml",
+        f"""
+        services:
+          first: {{{probe}, gpus: all}}
+          second: {{{probe}, devices: [amd.com/gpu=all]}}
+          third: {{{probe}}}
+        """,
+    )
+    said = await folder.type("compose up")
+    assert "warning" not in said.err
+    first, second, third = sorted(line for line in said.out.splitlines() if "|" in line)
+    for line in (first, second):
+        assert "[shared]" in line
+        assert line.endswith(ALLOWED)
+    assert "[] cat: can't open '/dev/gpu': No such file" in third
+    await folder.type("compose down")
+
+    (CDI_FOLDER / "amd.json").unlink()
+    await place.until(NODE, "n1", lambda found: "amd.com/gpu=all" not in cdi_devices_of(found))
 
 
 async def test_nvidias_variable_selects_cdi_devices(place, tmp_path):

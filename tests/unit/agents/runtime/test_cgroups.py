@@ -13,6 +13,7 @@ from orchestra_agent.runtime.spawner.control_groups.cgroups import (
     node_group,
 )
 from orchestra_agent.runtime.spawner.control_groups.limit_files import shares_of, weight_of
+from orchestra_agent.runtime.spawner.protocol.request_parts import LimitValues
 
 TAG = 0xABC
 NODE = node_group(TAG)
@@ -140,6 +141,15 @@ def test_an_oom_kill_ends_the_whole_container_unless_it_is_dockers(
     assert setting.read_text() == expected
     groups.limit("pod/main.1", {"memory": 8192})
     assert setting.read_text() == expected
+
+
+@pytest.mark.parametrize(("swap", "expected"), [(2048, "2048"), (-1, "max")])
+def test_dockers_weight_and_swap_in_the_second_version(tmp_path: Path, swap: int, expected: str) -> None:
+    groups = Cgroups.create(TAG, second_version(tmp_path))
+    run = tmp_path / "unified" / NODE / "pod" / "main.1"
+    limits: LimitValues = {"cpu_request": 0, "cpu_shares": 512, "memory": 4096, "swap": swap, "swappiness": 0}
+    groups.make_container("pod/main.1", limits, (), as_docker=True)
+    assert [(run / name).read_text() for name in ("cpu.weight", "memory.swap.max")] == ["50", expected]
 
 
 @pytest.mark.parametrize(("as_docker", "unrequested"), [(False, "0"), (True, "")])

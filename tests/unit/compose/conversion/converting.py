@@ -127,6 +127,7 @@ def run(
     directory: str = f"{HOME}/shop",
     project: str = "shop",
     may_fail: bool = False,
+    disk: MemoryFiles | None = None,
     **facts: Any,
 ) -> Converted:
     """Converts a file for a remote cluster with NODES. `after` is what the cluster has already."""
@@ -138,7 +139,8 @@ def run(
         "nodes": NODES,
         "salt": secrets.token_hex(16),
         "existing": after.stored if isinstance(after, Converted) else after,
-        "files": MemoryFiles(
+        "files": disk
+        or MemoryFiles(
             {name if name[0] == "/" else f"{directory}/{name}": each for name, each in files.items()}
         ),
     }

@@ -70,6 +70,7 @@ VALUES: dict[str, Any] = {
     "extra_hosts": ["nas=192.0.2.1"],
     "healthcheck.test": ["CMD", "true"],
     "links": ["other:alias"],
+    "mem_swappiness": "10",
     "network_mode": "host",
     "pid": "host",
     "ipc": "host",

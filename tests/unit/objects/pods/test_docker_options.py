@@ -93,7 +93,12 @@ def test_bad_options_are_refused_with_their_path(text, message):
         (pod({"populate": ["files"]}), "must be one of emptyDir"),
         (pod({"tmpfs": [{"target": "/data"}]}), "something else is mounted at /data"),
         (pod({"sysctls": {"net/ipv4/ip_forward": "1"}}, hostNetwork=True), "when hostNetwork is true"),
-        (pod({"domainname": "a"}, hostNetwork=True), "when hostNetwork is true"),
+        (pod({"domainname": "a", "hostname": "b"}, hostNetwork=True), ""),
+        (pod({"domainname": "a", "hostUts": True}), "when hostUts is true"),
+        (pod({"hostname": "b"}), "only for a pod with hostNetwork"),
+        (pod({"hostUts": True}, hostUsers=False), "when hostUsers is false"),
+        (pod({"cpuset": "3-1"}), "must be a list of CPUs"),
+        (pod({"cdiDevices": ["../gpu"]}), "must be a CDI device"),
         (pod({"sysctls": {"kernel.shmmax": "1"}}, hostIPC=True), "when hostIPC is true"),
     ],
 )
@@ -120,6 +125,8 @@ def test_options_need_a_container_and_cannot_change():
     [
         ({"devices": [{"source": "/dev/sda"}]}, "baseline", "devices"),
         ({"deviceCgroupRules": ["b 8:* rw"]}, "baseline", "deviceCgroupRules"),
+        ({"cdiDevices": ["nvidia.com/gpu=all"]}, "baseline", "cdiDevices"),
+        ({"hostUts": True}, "baseline", "hostUts"),
         ({"sysctls": {"kernel.msgmax": "1"}}, "baseline", "the sysctl kernel.msgmax"),
         ({"ulimits": {"memlock": [0, -1]}}, "baseline", "the ulimit memlock above 8388608"),
         ({"ulimits": {"rtprio": [1, 1]}}, "baseline", "the ulimit rtprio above 0"),

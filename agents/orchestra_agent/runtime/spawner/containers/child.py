@@ -238,6 +238,9 @@ def run(
         if security["rlimits"]:
             step = "ulimits"
             _set_rlimits(security["rlimits"])
+        if security["cpus"]:
+            step = "cpuset"
+            os.sched_setaffinity(0, security["cpus"])
         # Without security settings, the container keeps the agent's own user and privileges.
         if config["security"]:
             step = "security context"

@@ -260,9 +260,9 @@ class Cgroups(Serializable):
             cgroupfs.make(f"{node}/{group}")
             if self.version == 2 and "/" not in group:
                 cgroupfs.enable_controllers(f"{node}/{group}")
-        # A new cgroup has no limits, so a 0 need not be written. A `cpu_request` of 0 must be written,
-        # because the kernel's default CPU weight is not the minimum (in v1 it is 1024 shares).
-        self.limit(group, {name: value for name, value in limits.items() if value or name == "cpu_request"})
+        # A new cgroup has no limits, so a 0 need not be written, except where the kernel's default is higher.
+        written = ("cpu_request", "swappiness")
+        self.limit(group, {name: value for name, value in limits.items() if value or name in written})
 
     def limit(self, group: str, limits: LimitValues) -> None:
         """Sets the limits that are in the mapping, and leaves the others. 0 means no limit.
@@ -275,8 +275,13 @@ class Cgroups(Serializable):
         cpu, memory, pids = (self._path(controller, group) for controller in ("cpu", "memory", "pids"))
         # Memory comes first, so that nothing has changed when it is refused.
         if memory and "memory" in limits:
-            limit_files.set_memory(memory, self.version, limits["memory"], is_node=not group)
-        if cpu and "cpu_request" in limits:
+            swap = limits.get("swap", 0)
+            limit_files.set_memory(memory, self.version, limits["memory"], is_node=not group, swap=swap)
+        if memory and "swappiness" in limits:
+            cgroupfs.write_if_exists(f"{memory}/memory.swappiness", str(limits["swappiness"]))
+        if cpu and "cpu_shares" in limits:
+            limit_files.set_cpu_shares(cpu, self.version, limits["cpu_shares"])
+        elif cpu and "cpu_request" in limits:
             limit_files.set_cpu_request(cpu, self.version, limits["cpu_request"], is_node=not group)
         if cpu and "cpu_limit" in limits:
             limit_files.set_cpu_limit(cpu, self.version, limits["cpu_limit"])

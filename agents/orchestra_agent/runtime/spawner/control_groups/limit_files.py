@@ -52,6 +52,14 @@ def set_cpu_request(path: str, version: int, millis: int, *, is_node: bool) -> N
         cgroupfs.write_if_exists(f"{path}/cpu.shares", str(shares))
 
 
+def set_cpu_shares(path: str, version: int, shares: int) -> None:
+    """Sets a cgroup's share of a busy CPU in Docker's unit, in which 1024 is usual. Raises: OSError."""
+    if version == 2:
+        cgroupfs.write_if_exists(f"{path}/cpu.weight", str(node_weight_of(shares)))
+    else:
+        cgroupfs.write_if_exists(f"{path}/cpu.shares", str(shares))
+
+
 def set_cpu_limit(path: str, version: int, millis: int) -> None:
     """Limits a cgroup's CPU time, in thousandths of a core. 0 means no limit. Raises: OSError."""
     quota = millis * _PERIOD_US // 1000
@@ -62,10 +70,10 @@ def set_cpu_limit(path: str, version: int, millis: int) -> None:
         cgroupfs.write_if_exists(f"{path}/cpu.cfs_quota_us", str(quota or -1))
 
 
-def set_memory(path: str, version: int, limit: int, *, is_node: bool) -> None:
+def set_memory(path: str, version: int, limit: int, *, is_node: bool, swap: int = 0) -> None:
     """Limits a cgroup's memory, in bytes. 0 means no limit.
 
-    A pod must not escape its limit by swapping, but the node's cgroup may swap.
+    A pod may exceed its limit by `swap` bytes of swap, or with -1 by any amount. The node's cgroup may swap.
     Raises: OSError, with EBUSY when more memory is in use than the new limit.
     """
     if version == 2:
@@ -78,15 +86,16 @@ def set_memory(path: str, version: int, limit: int, *, is_node: bool) -> None:
             raise OSError(errno.EBUSY, "more memory is in use")
         cgroupfs.write_if_exists(f"{path}/memory.max", str(limit or "max"))
         if not is_node:
-            cgroupfs.write_if_exists(f"{path}/memory.swap.max", "0" if limit else "max")
+            cgroupfs.write_if_exists(f"{path}/memory.swap.max", str(swap) if limit and swap >= 0 else "max")
         return
     with_swap = f"{path}/memory.memsw.limit_in_bytes"
     memory = f"{path}/memory.limit_in_bytes"
     # The limit of memory plus swap must never be below that of memory, which dictates the order.
     is_raised = not limit or limit > cgroupfs.read_number(memory)
+    values = {memory: limit or -1, with_swap: limit + swap if limit and swap >= 0 else -1}
     for file in (with_swap, memory) if is_raised else (memory, with_swap):
         if not is_node or file == memory:
-            cgroupfs.write_if_exists(file, str(limit or -1))
+            cgroupfs.write_if_exists(file, str(values[file]))
 
 
 def _reclaim_down_to(path: str, limit: int) -> bool:

@@ -7,8 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import Literal, TypedDict
 
 # Resource limits, in which 0 means no limit. cpu_request and cpu_limit are in thousandths of a core, memory
-# is in bytes, and pids counts processes and threads. An agent always sends all four.
-LimitName = Literal["cpu_request", "cpu_limit", "memory", "pids"]
+# is in bytes, and pids counts processes and threads. An agent always sends these four, and the others only
+# for Docker options: see `ResourceLimits`.
+LimitName = Literal["cpu_request", "cpu_limit", "memory", "pids", "swap", "cpu_shares", "swappiness"]
 LimitValues = Mapping[LimitName, int]
 
 # One volume mount, as a JSON array. Up to Orchestra 0.4.0 it has only the first five items.
@@ -72,6 +73,8 @@ class SecuritySettings(TypedDict):
     group_names: Sequence[str]
     # The arguments of setrlimit(2): (name, such as "nofile", soft limit, hard limit). -1 means no limit.
     rlimits: Sequence[tuple[str, int, int]]
+    # The CPUs for sched_setaffinity(2). Empty for all.
+    cpus: Sequence[int]
 
 
 class TmpfsSettings(TypedDict):

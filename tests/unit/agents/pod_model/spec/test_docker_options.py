@@ -1,11 +1,14 @@
 """What a node makes of Docker options that it cannot, or may not, apply."""
 
+import json
+
 import pytest
 
 from orchestra.objects.pods.isolation import CONFINED, DOCKER_OPTIONS
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.pod_model.spec import docker_containers
+from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import SandboxSpec
 
@@ -55,3 +58,41 @@ def test_limits_above_the_nodes_are_lowered_with_a_warning():
 def test_volumes_of_the_image_yield_to_other_mounts():
     config = ImageConfig(volumes=("/a/", "/a", "b", "/mounted", "/", "/dev/shm", "/proc"))
     assert docker_containers.anonymous_volume_paths(config, {"/mounted"}) == ["/a", "/b"]
+
+
+def limited_pod(*options, **annotations):
+    """Returns a pod that has a container with 1000 bytes of memory for each of the options."""
+    by_name = {f"c{number}": each for number, each in enumerate(options)}
+    resources = {"limits": {"memory": {"string": "1000"}}}
+    return core.Pod(
+        metadata={"annotations": {DOCKER_OPTIONS: json.dumps(by_name), **annotations}},
+        spec={"containers": [{"name": name, "resources": resources} for name in by_name]},
+    )
+
+
+@pytest.mark.parametrize(
+    ("options", "weight", "swap"),
+    [
+        ([{}], 100, 1000),
+        ([{"cpuShares": 256, "swapLimit": 0}], 25, 0),
+        ([{"cpuShares": 2048, "swapLimit": 5}, {}], 300, 1005),
+        ([{"swapLimit": -1}, {}], 200, -1),
+    ],
+)
+def test_the_pods_cgroup_passes_on_the_weight_and_the_swap_of_its_containers(options, weight, swap):
+    limits = limits_of_pod(limited_pod(*options), pids=0)
+    assert (limits.cpu_request, limits.swap) == (weight, swap)
+
+
+def test_pod_security_allows_neither_a_weight_nor_swap():
+    options = {"cpuShares": 4096, "swapLimit": -1}
+    pod = limited_pod(options, **{CONFINED: "baseline"})
+    for limits in (limits_of_pod(pod, pids=0), container_limits(pod, pod.spec.containers[0])):
+        assert (limits.cpu_request, limits.cpu_shares, limits.swap) == (0, 0, 0)
+    assert len(docker_containers.ignored_when_confined(options)) == 2
+
+
+def test_a_cpuset_needs_one_of_the_nodes_cpus():
+    assert docker_containers.allowed_cpus({"cpuset": "0,2-9"}, {0, 1, 2, 3}) == (0, 2, 3)
+    with pytest.raises(SecurityFailure, match="its CPUs are 0 to 1"):
+        docker_containers.allowed_cpus({"cpuset": "4-7"}, {0, 1})

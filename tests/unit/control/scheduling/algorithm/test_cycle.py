@@ -235,6 +235,21 @@ def test_a_node_without_the_needed_isolation_is_refused() -> None:
     assert cycle.choose(shape_of(made)).node in ("any", "good")
 
 
+def test_a_pod_goes_to_the_node_that_has_its_cdi_device() -> None:
+    def naming(device: str) -> core.Pod:
+        made = pod()
+        made.metadata.annotations["orchestra.dev/docker-options"] = f'{{"c": {{"cdiDevices": ["{device}"]}}}}'
+        return made
+
+    nodes = [node(f"n{number}") for number in range(3)]
+    for number in (1, 2):
+        nodes[number].metadata.annotations["orchestra.dev/cdi-devices"] = f"a.org/gpu=0,a.org/gpu={number}"
+    _, cycle = cluster(*nodes)
+    assert [cycle.choose(shape_of(naming(f"a.org/gpu={number}"))).node for number in (1, 2)] == ["n1", "n2"]
+    message = cycle.choose(shape_of(naming("a.org/gpu=3"))).message
+    assert "3 node(s) didn't have the CDI device a.org/gpu=3" in message
+
+
 def test_a_pod_with_its_own_users_waits_for_a_node_that_says_it_can() -> None:
     made, of_0_4_0 = pod(), {"orchestra.dev/runtime": "namespaces"}
     made.spec.hostUsers = False
