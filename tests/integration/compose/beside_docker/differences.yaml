@@ -1,0 +1,39 @@
+# The known differences between Orchestra and Docker. README.md explains the fields.
+
+# What a container sees.
+- reason: A container's default host name is its pod's name. Under Docker it is the container's random id.
+  where: {aspect: '\S+ (hostname|variable HOSTNAME)', docker: '[0-9a-f]{12}'}
+  seen in: container
+- reason: Kubernetes allows only lower case in a host name. Both spellings resolve.
+  where: {scenario: container, aspect: 'overrides-1 (hostname|variable HOSTNAME)', orchestra: given-name}
+- reason: With the host's network, a container follows the host's name. Docker copies the name at the start.
+  where: {scenario: container, aspect: host-1 namespace uts}
+- reason: Every container in Kubernetes has a file for its termination message.
+  where: {scenario: container, aspect: '\S+ (device|mount) /dev/termination-log', docker: absent}
+- reason: The runtime recognizes a container's processes by this limit, which Linux does not enforce.
+  where: {scenario: container, aspect: '\S+ limit file locks'}
+- reason: The files and masks that the runtime itself mounts have stricter flags.
+  where: {scenario: container, aspect: '\S+ mount (/etc/(hostname|hosts|resolv.conf)|/proc/(acpi|asound|kcore|keys|latency_stats|scsi|timer_list)|/sys/firmware)', orchestra: 'r[ow] nosuid nodev( noexec)?|ro'}
+- reason: Current Docker masks these paths too, and the Docker of this test does not yet.
+  where: {scenario: container, aspect: '\S+ mount (/proc/interrupts|/sys/devices/.*)', docker: absent}
+  depends on the machine: true
+- reason: As in Kubernetes, /etc/hosts stays writable with `read_only`.
+  where: {scenario: container, aspect: mounts-1 can write /etc/hosts}
+- reason: Without `shm_size`, /dev/shm may take half of the memory. Docker's 64 MB break databases and browsers.
+  where: {scenario: container, aspect: '(?!limits-1)\S+ size of /dev/shm', docker: 16384}
+- reason: The init process needs no file in the container.
+  where: {scenario: container, aspect: entrypoint-1 mount /sbin/docker-init}
+- reason: A missing `working_dir` is created for the container's user. Docker gives it to root.
+  where: {scenario: container, aspect: overrides-1 directory, orchestra: '/made/here 755 101:50'}
+- reason: The period of a CPU limit is always 100 ms. The quota is the same share of it.
+  where: {scenario: container, aspect: 'swap-1 cgroup cpu.(cfs_period_us|cfs_quota_us|max)', orchestra: '100000|50000( 100000)?'}
+- reason: '`mem_reservation` reserves memory in the scheduler, and is no soft limit of the cgroup.'
+  where: {scenario: container, aspect: 'limits-1 cgroup memory.(soft_limit_in_bytes|low)'}
+  depends on the machine: true
+- reason: With cgroup v2, the weight is proportional to `cpu_shares`. Docker's is not.
+  where: {scenario: container, aspect: limits-1 cgroup cpu.weight, orchestra: 50}
+  depends on the machine: true
+
+# Secrets and configs.
+- reason: A secret or config from `content` or `environment` is a mount, so that no secret reaches the node's disk.
+  where: {scenario: secrets, aspect: replaces-1 rename}
