@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 
 from orchestra.compose.conversion.builds import image_name
 from orchestra.compose.conversion.claims import Claims
+from orchestra.compose.conversion.container.content import Content
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data import folders
 from orchestra.compose.conversion.data.ownership import check_ownership, stays_in_other_folder
@@ -28,7 +29,6 @@ from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.files import CannotCopy, looks_secret, read_content
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.locations import DataLocation, Locations
-from orchestra.compose.conversion.permissions.content import Content
 from orchestra.compose.project import KeyPath, Project
 from orchestra.objects.pods.placement import selects_node
 

@@ -10,11 +10,11 @@ import stat
 from collections.abc import Mapping, Sequence
 from typing import Final, Literal
 
+from orchestra.compose.conversion.container.content import READABLE, Content, CopiedFile
+from orchestra.compose.conversion.container.owners import with_permissions
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.labels import SERVICE_LABEL, digest, dns_name
-from orchestra.compose.conversion.permissions.content import READABLE, Content, CopiedFile
-from orchestra.compose.conversion.permissions.owners import with_permissions
 from orchestra.compose.conversion.target import Files
 from orchestra.compose.model import FileObject
 from orchestra.compose.model.common import FileReference

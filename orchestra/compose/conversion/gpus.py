@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.compose.conversion.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.container.abilities import enforces_pod_security, nodes_can_apply
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Member
 from orchestra.compose.model import Service

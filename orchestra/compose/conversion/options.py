@@ -7,7 +7,7 @@ import posixpath
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.compose.conversion.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.container.abilities import enforces_pod_security, nodes_can_apply
 from orchestra.compose.conversion.containers import memory_limit_of
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Member
@@ -81,8 +81,8 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
         add("domainname", {"domainname": service["domainname"]})
     _add_devices(context, member)
     for index, text in enumerate(service.get("tmpfs", ())):
-        target, _, options = text.partition(":")
-        add_tmpfs(context, member, target, options, member.path("tmpfs", index))
+        target, _, mount_options = text.partition(":")
+        add_tmpfs(context, member, target, mount_options, member.path("tmpfs", index))
 
 
 def _resource_options(context: Context, member: Member) -> Iterator[tuple[str, ContainerOptions]]:

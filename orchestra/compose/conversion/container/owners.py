@@ -13,10 +13,10 @@ file belongs to root, and its mode must not lock the container's user out.
 import stat
 from typing import Final
 
-from orchestra.compose.conversion.abilities import outdated_node
+from orchestra.compose.conversion.container.abilities import outdated_node
+from orchestra.compose.conversion.container.content import READABLE, Content
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Member
-from orchestra.compose.conversion.permissions.content import READABLE, Content
 from orchestra.compose.model import FileObject
 from orchestra.compose.model.common import FileReference
 from orchestra.compose.project import KeyPath

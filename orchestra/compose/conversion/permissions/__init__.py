@@ -1,1 +1,0 @@
-"""The owners and modes of the files that a Compose project copies into ConfigMaps and Secrets."""
