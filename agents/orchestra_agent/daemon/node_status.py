@@ -86,7 +86,7 @@ class NodeStatus:
             can_witness=True,
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
-            cdi_devices=self._devices.cdi.names,
+            cdi_devices=self._devices.cdi_devices,
             # The master may ask for the pages of the kubelet's API.
             serves_kubelet_api=True,
             keeps_logs=True,
@@ -150,7 +150,7 @@ class NodeStatus:
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,
-            cdi_devices=self._devices.cdi.names,
+            cdi_devices=self._devices.cdi_devices,
             kubelet_port=self._kubelet_port(),
         )
 

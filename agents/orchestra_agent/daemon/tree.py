@@ -65,7 +65,7 @@ async def start_tree(
     start("masters", partial(parts.identity.remember_masters, parts.session.registration))
     start("identity", partial(parts.identity.run, parts.session, renew_tokens=parts.tokens.renew))
     start("plugins", parts.plugins)
-    start("cdi-specs", parts.devices.cdi.run)
+    start("cdi-specs", parts.devices.follow_cdi_specs)
     start("volumes", parts.provisioner.run)
     start("disks", parts.disks.run)
     start("disk-health", parts.disk_monitor.run)

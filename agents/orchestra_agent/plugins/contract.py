@@ -9,8 +9,6 @@ from orchestra.base.errors import OrchestraError
 CSI_PLUGIN: Final = "CSIPlugin"
 DRA_PLUGIN: Final = "DRAPlugin"
 DEVICE_PLUGIN: Final = "DevicePlugin"
-# The folders of CDI specs, in the order of rising priority.
-SPEC_FOLDERS: Final = ("/etc/cdi", "/var/run/cdi")
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,9 +16,9 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.isolation import CDI_FOLDERS
 from orchestra.pb import core
 from orchestra_agent.masters.node_api import NodeApi
-from orchestra_agent.plugins.cdi_devices import CdiDevices
 from orchestra_agent.plugins.discovery import NodePlugins
 
 if TYPE_CHECKING:
@@ -33,6 +33,22 @@ DEVICES_FILE: Final = "devices.json"
 CLAIMS_FILE: Final = "resource-claims.json"
 # The first and the longest delay between attempts. A relevant change ends a delay at once.
 _RETRY_MS: Final = (250, 30_000)
+_CDI_POLL_SECONDS: Final = 3.0
+
+
+async def _read_cdi_devices() -> list[str]:
+    # Most nodes have no spec, and need not import their parser.
+    if not any(any(Path(folder).glob("*")) for folder in CDI_FOLDERS):
+        return []
+    await import_in_thread("orchestra_agent.plugins.cdi.folders")
+    from orchestra_agent.plugins.cdi.folders import read_spec_files
+    from orchestra_agent.plugins.cdi.resolution import offered_devices
+
+    try:
+        return offered_devices(await asyncio.to_thread(read_spec_files))
+    except OSError as error:
+        log.debug("cannot read the CDI specs", why=error)
+        return []
 
 
 class NodeDevices:
@@ -62,10 +78,11 @@ class NodeDevices:
         self._node_changed = node_changed
         self.devices = OnDemand(self._load_devices)
         self.claims = OnDemand(self._load_claims)
-        self.cdi = CdiDevices(node_changed)
         # The number of all devices, and of the healthy ones, for each resource of a device plugin.
         self.capacity: dict[str, int] = {}
         self.allocatable: dict[str, int] = {}
+        # The devices in the node's CDI specs.
+        self.cdi_devices: list[str] = []
         # Set, and then replaced, at each call of `changed`.
         self._change = asyncio.Event()
         # The pods whose claims `release_others` is unpreparing.
@@ -82,10 +99,21 @@ class NodeDevices:
             for path in (self.root.path / "device-plugins").iterdir():
                 if path.is_socket():
                     path.unlink()
+        # The first registration has them, so that a restart of the agent does not hide them.
+        self.cdi_devices = await _read_cdi_devices()
         if (self._data_dir / DEVICES_FILE).exists():
             await self.devices.get()
         if (self._data_dir / CLAIMS_FILE).exists():
             await self.claims.get()
+
+    async def follow_cdi_specs(self) -> None:
+        """Notices that specs have been written or removed, until it is cancelled."""
+        while True:
+            await asyncio.sleep(_CDI_POLL_SECONDS)
+            names = await _read_cdi_devices()
+            if names != self.cdi_devices:
+                self.cdi_devices = names
+                self._node_changed()
 
     async def close(self) -> None:
         """Closes the connections to DRA drivers, because the agent stops."""

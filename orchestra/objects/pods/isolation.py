@@ -51,6 +51,8 @@ COMPOSE_FIELD_MANAGER = "orchestra-compose"
 # option that it does not know. The first revision has no label.
 OPTIONS_REVISION_LABEL = "orchestra.dev/docker-options-revision"
 OPTIONS_REVISION = 2
+# The folders of a node's CDI specs, in the order of rising priority.
+CDI_FOLDERS = ("/etc/cdi", "/var/run/cdi")
 # The Node annotation that lists the devices in the node's CDI specs, separated by commas.
 CDI_DEVICES = "orchestra.dev/cdi-devices"
 # The most names in that annotation, and the pattern of each.

@@ -10,16 +10,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from orchestra.objects.pods.isolation import CDI_FOLDERS
 from orchestra_agent.plugins.cdi.resolution import SpecFile
 from orchestra_agent.plugins.cdi.specs import InvalidSpec, parse_spec
-from orchestra_agent.plugins.contract import SPEC_FOLDERS
 
 _FILE_BYTES_MAX: Final = 4 << 20
 # How many parsed files are cached. A DRA driver writes one for each claim.
 _CACHED_FILES_MAX: Final = 256
 
 
-def read_spec_files(folders: Sequence[str] = SPEC_FOLDERS) -> list[SpecFile]:
+def read_spec_files(folders: Sequence[str] = CDI_FOLDERS) -> list[SpecFile]:
     """Returns the valid and the invalid spec files. Blocks. Raises: OSError if a folder is unreadable."""
     files = []
     for priority, folder in enumerate(folders):

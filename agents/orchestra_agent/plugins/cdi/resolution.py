@@ -4,18 +4,22 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra.objects.pods.isolation import CDI_DEVICES_MAX, CDI_FOLDERS
 from orchestra_agent.plugins.cdi.edits import ContainerEdits
 from orchestra_agent.plugins.cdi.specs import Spec
-from orchestra_agent.plugins.contract import SPEC_FOLDERS, DeviceFailure
+from orchestra_agent.plugins.contract import DeviceFailure
 
 _ANNOTATION_PREFIX: Final = "cdi.k8s.io/"
+# By convention, DRA drivers and device plugins use such a vendor for the devices that they hand out
+# themselves. Those come and go with pods.
+_PLUGIN_VENDOR_PREFIX: Final = "k8s."
 # How many invalid files a message names.
 _PROBLEMS_SHOWN_MAX: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class SpecFile:
-    """A file in one of the SPEC_FOLDERS."""
+    """A file in one of the CDI_FOLDERS."""
 
     path: str
     # The folder's index. A device in a folder with a higher one hides the device of that name in the others.
@@ -32,6 +36,12 @@ def annotated_devices(annotations: Mapping[str, str]) -> list[str]:
     """
     keys = sorted(key for key in annotations if key.startswith(_ANNOTATION_PREFIX))
     return [name for key in keys for name in annotations[key].split(",") if name]
+
+
+def offered_devices(files: Sequence[SpecFile]) -> list[str]:
+    """Returns the names that the node reports to the scheduler, for pods that name a device themselves."""
+    names = {name for file in files if file.spec is not None for name in file.spec.devices}
+    return sorted(name for name in names if not name.startswith(_PLUGIN_VENDOR_PREFIX))[:CDI_DEVICES_MAX]
 
 
 def resolve(names: Iterable[str], files: Sequence[SpecFile]) -> ContainerEdits:
@@ -59,7 +69,7 @@ def resolve(names: Iterable[str], files: Sequence[SpecFile]) -> ContainerEdits:
     if missing:
         problems = [f"; {file.path} is invalid: {file.problem}" for file in files if file.spec is None]
         raise DeviceFailure(
-            f"unresolvable CDI devices {', '.join(missing)}: no spec in {' or '.join(SPEC_FOLDERS)} has them"
+            f"unresolvable CDI devices {', '.join(missing)}: no spec in {' or '.join(CDI_FOLDERS)} has them"
             + "".join(problems[:_PROBLEMS_SHOWN_MAX])
         )
     return edits
