@@ -113,27 +113,20 @@ ADVICE: Final = {
         "helm itself"
     ),
     "docker-compose": "use `orchestra compose up -d`",
-    "compose create": "`orchestra compose up -d` creates the services, and starts them",
-    "compose kill": "`orchestra compose stop --timeout 1` stops the services at once",
-    "compose pause, compose unpause": "use `orchestra compose stop` and `orchestra compose start`",
-    "compose rm": "`orchestra compose down SERVICE` removes a service, and keeps its volumes",
     "compose scale": "use `orchestra compose up -d --scale SERVICE=3`",
     "compose convert, compose bridge": (
         "`orchestra compose config` prints the project, and `orchestra compose manifests` its manifests"
     ),
     "compose images": "`orchestra compose ps` shows the images, and `orchestra image ls` those on nodes",
-    "compose port": "`orchestra compose ps` shows the published ports",
     "compose volumes": "`orchestra volume ls -n PROJECT` lists the volumes",
     "compose top": "use `orchestra compose exec SERVICE ps`",
     "compose stats": "`orchestra top pods -n PROJECT` shows CPU and memory usage",
     "compose events": "use `orchestra events --watch -n PROJECT`",
     "compose cp": "use `orchestra cp -n PROJECT FILE POD:PATH`, with a pod from `orchestra compose ps`",
     "compose attach": "use `orchestra attach -it -n PROJECT POD`, with a pod from `orchestra compose ps`",
-    "compose wait": "`orchestra compose up --exit-code-from SERVICE` returns when a service has exited",
     "compose watch": "run `orchestra compose up -d --build` after a change",
     "compose push, compose publish": "`orchestra compose build` pushes images to the cluster's own registry",
     "compose commit, compose export": "`orchestra cp` copies files out of a container",
-    "compose version": "use `orchestra version`",
 }
 
 

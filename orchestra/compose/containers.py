@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 from orchestra.compose.conversion import containers_of
 from orchestra.objects.pods import readiness
 from orchestra.objects.pods.lifecycle import states
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import FINISHED, NO_RESTART, STOPPED, requested_state
 from orchestra.pb import core
 
 # On the pods of `compose run`.
@@ -46,6 +46,11 @@ class ServiceContainer(NamedTuple):
         return self.status.state.HasField("running") and self.pod.status.phase not in FINISHED
 
     @property
+    def is_held(self) -> bool:
+        """Whether it does not run because it has been stopped, or only created."""
+        return not self.is_running and requested_state(self.pod, self.spec.name) in (STOPPED, NO_RESTART)
+
+    @property
     def last_exit(self) -> core.ContainerStateTerminated | None:
         """How the container's last finished run has ended, or None if no run has."""
         return states.last_exit_of(self.status)
@@ -53,7 +58,12 @@ class ServiceContainer(NamedTuple):
     @property
     def exit_count(self) -> int:
         """How many of the container's runs have ended."""
-        return self.status.restartCount + (0 if self.is_running or self.last_exit is None else 1)
+        last_exit = self.last_exit
+        # While a run is starting, the last exit is that of the run before.
+        is_over = (
+            not self.is_running and last_exit is not None and last_exit.containerID == self.status.containerID
+        )
+        return self.status.restartCount + int(is_over)
 
     @property
     def state(self) -> states.State:

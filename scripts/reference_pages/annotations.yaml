@@ -174,6 +174,13 @@ sections:
       means: >-
         The only IP address at which a Service with `loadBalancerClass: orchestra.dev/host-ports` answers.
       see: how-to/load-balancers.md#publish-ports-on-every-node
+    orchestra.dev/ports-suspended:
+      where: Service
+      by: you, or `orchestra compose`
+      means: >-
+        With `true`, no node serves the ports of a Service with `loadBalancerClass: orchestra.dev/host-ports`,
+        so that others can take them.
+      see: how-to/load-balancers.md#publish-ports-on-every-node
     orchestra.dev/exposure:
       where: Service, Ingress, Gateway, its routes, a Pod or workload with hostPorts
       by: you, `orchestra exposure`, or `orchestra compose`
@@ -275,6 +282,34 @@ sections:
         A new value restarts the pod's containers without replacing the pod. As
         `orchestra.dev/restart-requested.CONTAINER`, it restarts one container.
       see: reference/docker-options.md#restarting-a-container-in-place
+    state.orchestra.dev/:
+      where: Pod, and condition of a Pod
+      by: you, or `orchestra compose`
+      means: >-
+        `stopped`, `paused` or `no-restart`, for a container with Docker options. The agent answers with the
+        condition.
+      see: reference/docker-options.md#stopping-pausing-and-signals
+      suffix: CONTAINER
+    signal.orchestra.dev/:
+      where: Pod
+      by: you, or `orchestra compose`
+      means: >-
+        A signal such as `SIGHUP`, optionally followed by a space and any text. Each new value sends it to a
+        container with Docker options.
+      see: reference/docker-options.md#stopping-pausing-and-signals
+      suffix: CONTAINER
+    orchestra.dev/stop-timeout:
+      where: Pod
+      by: you, or `orchestra compose`
+      means: >-
+        The grace period in seconds for the stops and restarts that annotations request.
+      see: reference/docker-options.md#stopping-pausing-and-signals
+    orchestra.dev/stopped-containers:
+      where: Deployment, StatefulSet, DaemonSet, Job
+      by: you, or `orchestra compose`
+      means: >-
+        The containers, separated by commas, that are stopped in each new pod of the workload.
+      see: reference/docker-options.md#stopping-pausing-and-signals
     orchestra.dev/sleep-after:
       where: Deployment, StatefulSet, ReplicaSet, ReplicationController
       by: you
@@ -894,12 +929,38 @@ sections:
       means: >-
         The name of the service. `orchestra.dev/exclusive` uses it to find the pods that a pod replaces.
       see: reference/compose.md
+    orchestra.dev/start-queued:
+      where: annotation of a Pod
+      by: "`orchestra compose`"
+      means: >-
+        The stopped containers that the leader starts once the workloads in `orchestra.dev/depends-on` are
+        ready.
+      see: reference/compose.md#stopped-containers
+    orchestra.dev/predecessors:
+      where: annotation of a Job and its pods
+      by: "`orchestra compose`"
+      means: >-
+        The finished pods whose containers' files and logs a new pod takes over.
+      see: reference/compose.md#stopped-containers
+    orchestra.dev/ports-resumed-at:
+      where: annotation of a Service
+      by: "`orchestra compose`"
+      means: >-
+        When suspended ports were published again. A Service that has taken one of them meanwhile keeps it.
+      see: reference/compose.md#stopped-containers
+    orchestra.dev/compose-left-by-down:
+      where: annotation of a PersistentVolumeClaim
+      by: "`orchestra compose`"
+      means: >-
+        The claim is an anonymous volume that its service does not get back after `orchestra compose down`.
+      see: reference/compose.md#volumes
     orchestra.dev/compose-stopped:
       where: annotation of a workload, and node selector of a DaemonSet
       by: "`orchestra compose stop`"
       means: >-
-        The service is stopped. The annotation has the number of replicas that `orchestra compose start`
-        restores. The node selector keeps a DaemonSet's pods off all nodes.
+        The service was stopped by removing its pods, because an agent is too old to keep them. The annotation
+        has the number of replicas that `orchestra compose start` restores. The node selector keeps a
+        DaemonSet's pods off all nodes.
       see: getting-started/from-compose.md#commands
     orchestra.dev/compose-volume:
       where: annotation of a PersistentVolumeClaim

@@ -210,6 +210,7 @@ class AgentParts:
             services=self.node_port_proxy.catalog.services,
             # Takes a pod's uid. Returns the allocatable resources, and the requests of all other pods.
             resources_for=self.allocatable.resources_for,
+            finished_pod=self.registry.finished_pod,
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
             wait_for_long_lease=self._wait_for_long_lease,

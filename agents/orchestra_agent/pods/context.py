@@ -89,6 +89,8 @@ class WorkerContext:
     services: Callable[[str], Iterable[core.Service]] = _no_services
     # Takes a pod's uid. Returns the node's allocatable resources, and the requests of all other pods.
     resources_for: Callable[[str], NodeResources] = _unlimited
+    # Returns the pod with a uid if it is on this node and has finished, and otherwise None.
+    finished_pod: Callable[[str], core.Pod | None] = lambda uid: None
     # Returns the types of the node's conditions that now bar new pods, such as MemoryPressure.
     pressure_conditions: Callable[[], set[str]] = set
     # Called when a pod's allocated resources have changed, which may make room for another pod's resize.

@@ -190,6 +190,12 @@ class PodRegistry(Branch):
         """Returns the pod with this uid, or None if `is_ending` is true of it."""
         return None if self.is_ending(uid) else self._active[uid].pod
 
+    def finished_pod(self, uid: str) -> core.Pod | None:
+        """Returns the pod with this uid if it is on this node, and has finished."""
+        worker = self.get(uid)
+        is_finished = worker is not None and worker.state.stage in (Stage.CLOSING, Stage.CLOSED)
+        return worker.pod if worker is not None and is_finished else None
+
     def is_fenced(self, uid: str) -> bool:
         """Whether the pod with this uid may still have processes, and must not run beside its replacement."""
         return uid in self._workers and is_fenced(self._workers[uid].pod)
@@ -217,5 +223,5 @@ class PodRegistry(Branch):
         self.unpack()
         for worker in filter(matches, self):
             grace_ns = min(worker.state.plan.grace_ns, int(grace_s * NS_PER_SECOND))
-            await self.tell(worker, events.PodDeleted(grace_ns, skip_drain=True))
+            await self.tell(worker, events.PodDeleted(grace_ns, skip_drain=True, is_shutdown=True))
         await self.wait_until_gone(matches, grace_s + CLEANUP_SECONDS)

@@ -7,12 +7,13 @@ lowercase "event" is always an input of the state machine, and not a Kubernetes 
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, assert_never
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, assert_never
 
 from orchestra.aio.actor import MessageActor
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.pods.phases import requests_restart
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import is_static
@@ -39,6 +40,9 @@ from orchestra_agent.pods.timers import Timers
 from orchestra_agent.runtime.contract import RuntimeFailure, RuntimeLost
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import PodRejected, VolumeFailure
+
+if TYPE_CHECKING:
+    from orchestra_agent.pods.containers.user_requests import ProcessControl
 
 log = get_logger("agent.pod")
 
@@ -116,6 +120,8 @@ class PodWorker(MessageActor[Message]):
         self._finishing: asyncio.Task[None] | None = None
         # Whether the pod was deleted and is being removed. It then gets no more checkpoints or statuses.
         self._finished = False
+        # Whether the pod stops only because the agent or its machine shuts down.
+        self._is_shutdown = False
         self._checkpoints = CheckpointWriter(context.runtime, pod.metadata.uid)
 
     # -- state ---------------------------------------------------------------------------------------
@@ -180,6 +186,7 @@ class PodWorker(MessageActor[Message]):
                 self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
+            self._apply_requests(self._pod)
             self._offer_pod_network()
             if self.resizer.has_work:
                 self._spawn(self.resizer.sync())
@@ -189,6 +196,7 @@ class PodWorker(MessageActor[Message]):
         if rejection is None:
             self._start_meter = StartMeter(self._pod, self.state)
             self._carry_out(self._machine.begin(now))
+            self._apply_requests(self._pod)
         else:
             self._carry_out(self._machine.step(rejection, now))
 
@@ -232,6 +240,7 @@ class PodWorker(MessageActor[Message]):
             self._layer_deletions.add(deletion)
             deletion.add_done_callback(self._layer_deletions.discard)
         elif isinstance(message, events.PodDeleted):
+            self._is_shutdown = message.is_shutdown
             self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
         self._offer_pod_network()
@@ -293,7 +302,7 @@ class PodWorker(MessageActor[Message]):
             old.metadata.labels, old.metadata.annotations, old.spec
         ):  # fmt: skip
             self._sources_changed()
-            self._restart_on_request(old)
+            self._apply_requests(old)
         plans = (ephemeral_plan(container) for container in pod.spec.ephemeralContainers)
         new = tuple(plan for plan in plans if self.state.container(plan.name) is None)
         if new:
@@ -311,14 +320,36 @@ class PodWorker(MessageActor[Message]):
         ):
             self._report()
 
-    def _restart_on_request(self, old: core.Pod) -> None:
-        """Restarts the containers for which the annotation `orchestra.dev/restart-requested` has changed."""
-        before = old.metadata.annotations
-        after = self._pod.metadata.annotations
-        for container in (*self.state.init_containers, *self.state.app_containers):
-            if not container.plan.is_regular_init and requests_restart(before, after, container.plan.name):
-                event = events.UserRequestedRestart(container.plan.name, container.run)
-                self._carry_out(self._machine.step(event, self._now()))
+    def _apply_requests(self, old: core.Pod) -> None:
+        """Acts on the annotations that stop, pause, restart and signal containers."""
+        pod = self._pod
+        if (
+            DOCKER_OPTIONS not in pod.metadata.annotations
+            and pod.metadata.annotations == old.metadata.annotations
+        ):
+            return
+        from orchestra_agent.pods.containers import user_requests
+
+        requested: list[events.Event] = [user_requests.requested_states(pod, self.state)]
+        requested += user_requests.requested_restarts(old, pod, self.state)
+        for event in requested:
+            if pending := self._machine.step(event, self._now()):
+                self._carry_out(pending)
+        for signal in user_requests.requested_signals(old, pod, self.state):
+            self._spawn(self._send_signal(signal))
+
+    @cached_property
+    def _processes(self) -> "ProcessControl":
+        from orchestra_agent.pods.containers.user_requests import ProcessControl
+
+        return ProcessControl(self.uid, self._context)
+
+    async def _send_signal(self, signal: events.SignalSent) -> None:
+        await self._processes.send_signal(signal)
+        self._send_soon(signal)
+
+    async def _set_frozen(self, instruction: instructions.SetFrozen) -> None:
+        self._send_soon(await self._processes.set_frozen(instruction))
 
     def _on_resized(self) -> None:
         """Passes the newly allocated resources to future containers, downward API volumes and the master."""
@@ -382,6 +413,8 @@ class PodWorker(MessageActor[Message]):
             case instructions.KillContainer():
                 name = self._runner.name(instruction.container, instruction.run)
                 self._spawn(self._stop_container(self._context.runtime.kill(name)))
+            case instructions.SetFrozen():
+                self._spawn(self._set_frozen(instruction))
             case instructions.RunHook():
                 self._spawn(self._runner.run_hook(instruction))
             case instructions.StartProbes():
@@ -406,13 +439,16 @@ class PodWorker(MessageActor[Message]):
     async def _start_container(self, instruction: instructions.StartContainer) -> None:
         await self.network.wait_for_own_name(self._status.send_now)
         name = instruction.container
-        if any(each.plan.name == name for each in self.state.ephemeral_containers):
-            try:
+        try:
+            if any(each.plan.name == name for each in self.state.ephemeral_containers):
                 await asyncio.to_thread(self.directory.make, self._pod)
                 await self._volumes.provide_for_added_container(name, self.retry_blocked_starts)
-            except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
-                await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
-                return
+            elif DOCKER_OPTIONS in self._pod.metadata.annotations:
+                # Users delete a stopped service's data folder in order to start over.
+                await self._volumes.provide_missing_host_paths()
+        except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
+            await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
+            return
         await self._runner.start(instruction)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
@@ -458,8 +494,11 @@ class PodWorker(MessageActor[Message]):
         if self._layer_deletions:
             await asyncio.wait(self._layer_deletions)
         await self._context.keep_logs(self._pod, self.pod_report().status)
+        metadata = self._pod.metadata
+        returns = self._is_shutdown and not metadata.HasField("deletionTimestamp")
+        keeps_files = returns and DOCKER_OPTIONS in metadata.annotations
         async with self._runner.linking_log:
-            await asyncio.to_thread(self.directory.remove)
+            await asyncio.to_thread(self.directory.remove_volumes if keeps_files else self.directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
         # This makes the agent forget the pod and its worker.

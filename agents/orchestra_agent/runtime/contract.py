@@ -535,6 +535,10 @@ class Runtime(Protocol):
         """Returns the pid of the main process of each running container of these pods."""
         ...
 
+    async def pid_of(self, container: str) -> int | None:
+        """Returns the pid of a container's main process, or None if it does not run."""
+        ...
+
     async def set_lease(self, until_ns: int) -> None:
         """Sets when leased pods are killed, by CLOCK_BOOTTIME. That also happens while no agent runs."""
         ...

@@ -476,10 +476,15 @@ class LocalRuntime:
 
     async def pids(self, pods: set[str]) -> list[int]:
         """Returns the pids of these pods' running containers, whose names start with the pod's uid."""
+        return [pid for name, pid in (await self._running_pids()).items() if name.partition("/")[0] in pods]
+
+    async def pid_of(self, container: str) -> int | None:
+        return (await self._running_pids()).get(container)
+
+    async def _running_pids(self) -> dict[str, int]:
         reply = await self._client.call("list", agent="", try_users=False)
         close_all(reply["given"])
-        running = (state for state in reply["containers"] if not state["ended"])
-        return [state["pid"] for state in running if state["container"].partition("/")[0] in pods]
+        return {state["container"]: state["pid"] for state in reply["containers"] if not state["ended"]}
 
     async def set_lease(self, until_ns: int) -> None:
         await self._client.call("lease", until_ns=until_ns)

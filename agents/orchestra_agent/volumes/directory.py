@@ -38,6 +38,8 @@ _POD_NAME_LENGTH_MAX = 120
 # A log is kept for at least this long after its last line, so that log shippers find it even if the container
 # restarts in quick succession. It is the interval of the kubelet's garbage collection.
 _LOG_AGE_SECONDS_MIN = 60
+_EARLIER_LOGS_MAX = 32
+_EARLIER_LOG_BYTES_MAX = 50 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,8 +151,33 @@ class PodDirectory:
         if (folder := node_logs.published_folder(self.logs)) is not None:
             node_logs.add_container_link(folder, container, self.log(container, run).name, container_id)
 
+    def earlier_logs(self, container: str, run: int) -> list[Path]:
+        """Returns the logs of the runs before `run` that are kept, the oldest first. It blocks.
+
+        For a container with Docker options, these are as many as fit into _EARLIER_LOGS_MAX and
+        _EARLIER_LOG_BYTES_MAX, including those from its predecessors. The previous run's log always counts.
+        """
+        own = [
+            each for each in numbered_logs(self.logs / container) if int(each.stem) < run - self.log_offset
+        ]
+        if not self.kept_files(container).exists():
+            return own[-1:]
+        kept: list[Path] = []
+        size = 0
+        for log in reversed([*numbered_logs(self.inherited_logs(container)), *own][-_EARLIER_LOGS_MAX:]):
+            with contextlib.suppress(FileNotFoundError):
+                size += sum(part.stat().st_size for part in log.parent.glob(f"{log.name}*"))
+            if kept and size > _EARLIER_LOG_BYTES_MAX:
+                break
+            kept.insert(0, log)
+        return kept
+
+    def inherited_logs(self, container: str) -> Path:
+        """The folder with the logs that a container has written in the pod's predecessors."""
+        return self.kept_files(container) / "logs"
+
     def remove_runs_before(self, container: str, run: int) -> None:
-        """Removes the files of a container's earlier runs, except the previous run's log. It blocks.
+        """Removes the files of a container's earlier runs, except `earlier_logs`. It blocks.
 
         A writable layer is normally deleted when its run exits, but a power cut leaves it behind. Files that
         cannot be removed are left for the next call.
@@ -160,12 +187,16 @@ class PodDirectory:
                 name, _, number = layer.name.rpartition(".")
                 if name == container and number.isdecimal() and int(number) < run:
                     remove_tree(layer)
-        previous_number = run - 1 - self.log_offset
         with contextlib.suppress(OSError):
+            kept = self.earlier_logs(container, run)
+            for file in list(self.inherited_logs(container).glob("*")):
+                if _newest_part(file) not in kept:
+                    file.unlink()
             for file in list((self.logs / container).iterdir()):
                 # The name is N.log, or that of a rotated part, such as N.log.1.
                 number = file.name.partition(".")[0]
-                if number.isdecimal() and int(number) < previous_number and not _is_recent(file):
+                is_old = number.isdecimal() and int(number) < run - 1 - self.log_offset
+                if is_old and _newest_part(file) not in kept and not _is_recent(file):
                     file.unlink()
         if (folder := node_logs.published_folder(self.logs)) is not None:
             node_logs.remove_container_links(folder)
@@ -211,6 +242,23 @@ class PodDirectory:
         node_logs.unpublish(self.logs)
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         remove_tree(self.path)
+
+    def remove_volumes(self) -> None:
+        """Like `remove`, but keeps the containers' files and logs for the pod's next start on this node."""
+        remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
+        for name in ("volumes", "links", "used", "secrets", "account"):
+            remove_tree(self.path / name)
+
+
+def numbered_logs(folder: Path) -> list[Path]:
+    """Returns the newest file of each run's log in a folder, in the order of the runs."""
+    return sorted(
+        (each for each in folder.glob("*.log") if each.stem.isdecimal()), key=lambda each: int(each.stem)
+    )
+
+
+def _newest_part(log_file: Path) -> Path:
+    return log_file.with_name(f"{log_file.name.partition('.')[0]}.log")
 
 
 def _is_recent(log_file: Path) -> bool:

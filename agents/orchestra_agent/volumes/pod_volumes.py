@@ -10,6 +10,7 @@ each volume's directory through an environment variable.
 
 import asyncio
 import contextlib
+import os
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -177,6 +178,20 @@ class PodVolumes:
             used = used_volume_names(self.pod, container)
             missing = {name for name in used if not self._directory.link(name).is_symlink()}
             await self._storage.provide_csi(self.pod, missing, on_change)
+
+    async def provide_missing_host_paths(self) -> None:
+        """Creates the hostPaths that were removed since `prepare`. Raises: VolumeFailure."""
+        sources = [
+            core.HostPathVolumeSource(
+                path=str(volume_root(each, self._directory)), type=each.volumeSource.hostPath.type
+            )
+            for each in self.pod.spec.volumes
+            if each.volumeSource.HasField("hostPath")
+        ]
+        if sources and not await asyncio.to_thread(all, (os.path.exists(each.path) for each in sources)):
+            async with self._acquiring_host_paths():
+                for source in sources:
+                    await asyncio.to_thread(provide_host_path, source)
 
     async def populate(self, report_failure: Callable[[str], None]) -> bool:
         """Writes the volumes' files. Call it once the `tmpfs_volumes` are mounted.

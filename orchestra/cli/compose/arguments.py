@@ -27,13 +27,8 @@ PROJECT_FLAGS: Final = (
 # Compose's flags that have no counterpart, with advice. A key has the subcommands, and then the spellings.
 _UNSUPPORTED: Final = {
     ("up", "--watch -w"): "run `orchestra compose up -d --build` after a change",
-    ("up", "--no-start"): "`orchestra compose build` and `orchestra compose pull` prepare the images",
-    ("up", "--no-recreate"): "`orchestra compose start` starts the services as they are",
     ("up", "--always-recreate-deps"): "add --force-recreate, and name the dependencies too",
-    ("up", "--renew-anon-volumes -V"): "`orchestra compose down --volumes` deletes all volumes",
     ("up", "--menu"): "leave it out",
-    ("down", "--rmi"): "`orchestra image prune` removes unused images",
-    ("restart", "--timeout -t"): "set `stop_grace_period` in the file",
     ("exec", "--detach -d"): "run `sh -c 'COMMAND >/dev/null 2>&1 &'` as the command",
     ("exec", "--privileged"): "use `orchestra debug`, or set `privileged` in the file",
     ("run", "--publish -p --service-ports -P"): "`orchestra port-forward` opens a port of the one-off pod",

@@ -68,7 +68,7 @@ class Builds:
 
     async def stored_reference(self, name: str) -> str:
         """Returns the reference, with its digest, of an image that the masters have. Otherwise ""."""
-        stored = _stored_name(name)
+        stored = stored_name(name)
         try:
             found = await self._registries.masters.manifest(stored.repository, stored.version)
         except RegistryError as error:
@@ -101,7 +101,7 @@ class Builds:
         image = index_of(images)
         self._registries.session.warn_all(await warnings_of(image, nodes))
         for tag in plan.build.get("tags", ()):
-            await self._registries.send(image, _stored_name(tag))
+            await self._registries.send(image, stored_name(tag))
         self._built.add(plan.service)
         return await self._store(image, plan.name, "Built")
 
@@ -170,13 +170,13 @@ class Builds:
         return reference
 
     async def _store(self, image: ImageTree, name: str, action: str) -> str:
-        stored = _stored_name(name)
+        stored = stored_name(name)
         sent = await self._registries.send(image, stored)
         self._progress.say(f"Image {name}  {action}: {sent}")
         return str(stored._replace(digest=image.descriptor.digest))
 
 
-def _stored_name(name: str) -> Reference:
+def stored_name(name: str) -> Reference:
     reference = name_in_masters_registry(parse_reference(name))
     return reference._replace(tag=reference.tag or "latest", digest="")
 

@@ -33,12 +33,20 @@ _QUIET_FLAGS: Final = (
 )
 _REMOVE_ORPHANS: Final = _switch("remove-orphans", "Remove the services that the files do not define.")
 _TIMEOUT: Final = Flag(
-    "timeout",
-    "The seconds that containers get to stop (default: stop_grace_period). Only a service that "
-    "writes to a volume can get longer than its stop_grace_period.",
-    "t",
-    type="int",
+    "timeout", "The seconds that containers get to stop (default: stop_grace_period).", "t", type="int"
 )
+_FORCE_RECREATE: Final = _switch("force-recreate", "Replace the containers even if nothing has changed.")
+_NO_BUILD: Final = _switch("no-build", "Build no image, even if it is missing.")
+_NO_RECREATE: Final = _switch(
+    "no-recreate", "Keep the existing containers, even if their services have changed."
+)
+_REUSE_DATA: Final = _switch(
+    "reuse-data", "Give bind mounts such as ./data the data that they had in another folder."
+)
+_SCALE: Final = Flag(
+    "scale", "The number of a service's replicas, as SERVICE=NUMBER; may be repeated.", type="array"
+)
+_YES: Final = _switch("yes", "Accepted and ignored: the command asks no questions.", "y")
 _WAIT_FLAGS: Final = (
     _switch("wait", "Return once the services are also healthy."),
     Flag("wait-timeout", "The most seconds to wait for the services. 0 means no limit.", type="int"),
@@ -95,22 +103,23 @@ _UP: Final = _subcommand(
         _switch("detach", "Return once the services have started, and leave them running.", "d"),
         _DRY_RUN,
         Flag("exit-code-from", "Exit with this service's exit code. Implies --abort-on-container-exit."),
-        _switch("force-recreate", "Replace the containers even if nothing has changed."),
+        _FORCE_RECREATE,
         Flag("no-attach", "Do not show the logs of this service; may be repeated.", type="array"),
-        _switch("no-build", "Build no image, even if it is missing."),
+        _NO_BUILD,
         _NO_DEPS,
+        _NO_RECREATE,
+        _switch("no-start", "Only create the containers, like `compose create`."),
         *_LOG_FORMAT_FLAGS,
         _PULL,
         *_QUIET_FLAGS,
         _REMOVE_ORPHANS,
-        _switch("reuse-data", "Give bind mounts such as ./data the data that they had in another folder."),
-        Flag(
-            "scale", "The number of a service's replicas, as SERVICE=NUMBER; may be repeated.", type="array"
-        ),
+        _REUSE_DATA,
+        _switch("renew-anon-volumes", "Replace the containers, with empty anonymous volumes.", "V"),
+        _SCALE,
         _TIMEOUT,
         _switch("timestamps", "Print the time before each line of the logs."),
         *_WAIT_FLAGS,
-        _switch("yes", "Accepted and ignored: the command asks no questions.", "y"),
+        _YES,
     ),
     """
     # Run compose.yaml in the background
@@ -126,7 +135,7 @@ _PS: Final = _subcommand(
     "listing",
     "List the project's containers.",
     (
-        _switch("all", "Also list the containers that have exited, and the stopped services.", "a"),
+        _switch("all", "Also list the containers that have exited, or were only created.", "a"),
         Flag("filter", "status=STATE, the same as --status."),
         Flag("format", "table, json, or a Go template such as '{{.Service}} {{.State}}'.", default="table"),
         _switch("no-trunc", "Do not shorten the commands."),
@@ -181,6 +190,11 @@ _SUBCOMMANDS: Final = (
         (
             _DRY_RUN,
             _switch("remove-orphans", "Accepted and ignored: all services of the project are removed."),
+            Flag(
+                "rmi",
+                "Also remove the services' images, or only those that were built and have no `image`.",
+                choices=("all", "local"),
+            ),
             _TIMEOUT,
             _switch("volumes", "Also delete the named and the anonymous volumes, with their data.", "v"),
         ),
@@ -220,17 +234,87 @@ _SUBCOMMANDS: Final = (
     ),
     _subcommand(
         "restart",
-        "lifecycle",
+        "control.starting",
         "Restart the containers in place. Changes of the Compose files take effect only with `compose up`.",
         (
             _switch(
                 "no-deps",
                 "Do not also restart the services that depend on the named ones with `restart: true`.",
             ),
+            _TIMEOUT,
         ),
     ),
-    _subcommand("stop", "lifecycle", "Stop the services, and keep their definitions.", (_TIMEOUT,)),
-    _subcommand("start", "lifecycle", "Start services that were stopped or have exited.", _WAIT_FLAGS),
+    _subcommand(
+        "stop", "control.stopping", "Stop the containers, and keep their files and logs.", (_TIMEOUT,)
+    ),
+    _subcommand(
+        "start", "control.starting", "Start containers that were stopped or have exited.", _WAIT_FLAGS
+    ),
+    _subcommand(
+        "create",
+        "up",
+        "Create or update the services' containers, without starting them.",
+        (
+            _BUILD,
+            _DRY_RUN,
+            _FORCE_RECREATE,
+            _NO_BUILD,
+            _NO_RECREATE,
+            _PULL,
+            *_QUIET_FLAGS,
+            _REMOVE_ORPHANS,
+            _REUSE_DATA,
+            _SCALE,
+            _YES,
+        ),
+    ),
+    _subcommand(
+        "kill",
+        "control.signals",
+        "Kill the containers, or send them a signal.",
+        (
+            _switch("remove-orphans", "Include the services that the files do not define."),
+            Flag("signal", "The signal, by its name or number.", "s", default="SIGKILL"),
+        ),
+        "orchestra compose kill -s HUP proxy",
+    ),
+    _subcommand("pause", "control.signals", "Freeze all processes of the containers.", ()),
+    _subcommand("unpause", "control.signals", "Let paused containers continue.", ()),
+    _subcommand(
+        "rm",
+        "control.removal",
+        "Remove the services whose containers are stopped.",
+        (
+            _switch("force", "Do not ask for confirmation.", "f"),
+            _switch("stop", "Stop the containers first.", "s"),
+            _switch("volumes", "Also delete their anonymous volumes, with their data.", "v"),
+        ),
+    ),
+    _subcommand(
+        "wait",
+        "control.queries",
+        "Wait until the services' containers exit, and exit with their exit code.",
+        (_switch("down-project", "Then remove the project, like `compose down`."),),
+        usage="[options] SERVICE...",
+    ),
+    _subcommand(
+        "port",
+        "control.queries",
+        "Print the address at which a container's port is published.",
+        (_INDEX, Flag("protocol", "The port's protocol.", default="tcp", choices=("tcp", "udp"))),
+        "orchestra compose port web 80",
+        usage="[options] SERVICE PORT",
+    ),
+    _subcommand(
+        "version",
+        "control.version",
+        "Print the version of Docker Compose that these commands follow.",
+        (
+            Flag("format", "The format.", "f", default="pretty", choices=("pretty", "json")),
+            _switch("short", "Print only the number."),
+        ),
+        usage="[options]",
+    ),
     _subcommand(
         "pull",
         "image_commands",

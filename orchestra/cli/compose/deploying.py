@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, Reported
 from orchestra.cli.compose import workloads
+from orchestra.cli.compose.control.updates import StartPolicy, Steps, plan_steps
+from orchestra.cli.compose.control.watching import send
 from orchestra.cli.compose.data.foreign_claims import read_foreign_claims
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images
@@ -21,6 +23,7 @@ from orchestra.cli.compose.projects import DeployedProject, Workload, namespace_
 from orchestra.cli.compose.startup import dependencies_of
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
+from orchestra.compose import anonymous_volumes
 from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion import (
     SERVICE_LABEL,
@@ -36,8 +39,12 @@ from orchestra.compose.conversion.context import object_key
 from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.stopping import STOPPED
 from orchestra.compose.project import Project
+from orchestra.compose.requests import annotation_patch
 from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.network.published_ports import SUSPENDED
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
+from orchestra.objects.pods.lifecycle.requests import STOPPED_CONTAINERS
+from orchestra.objects.pods.phases import PREDECESSORS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 
@@ -60,6 +67,11 @@ class UpdateOptions(NamedTuple):
     recreated: Collection[str] = ()
     # As in `Target`.
     reuses_data: bool = False
+    # Whether those services also get empty anonymous volumes.
+    renews_volumes: bool = False
+    # These two are described in `StartPolicy`.
+    starts: bool = True
+    replaces_changed: bool = True
 
 
 class Change(NamedTuple):
@@ -92,6 +104,8 @@ def _content(obj: ApiObject) -> ApiObject:
     copy.CopyFrom(obj)
     for name in ("resourceVersion", "managedFields", "generation"):
         copy.metadata.ClearField(name)
+    for name in (STOPPED_CONTAINERS, PREDECESSORS, SUSPENDED):
+        copy.metadata.annotations.pop(name, None)
     if "status" in copy.DESCRIPTOR.fields_by_name:
         copy.ClearField("status")
     result: ApiObject = copy
@@ -110,6 +124,8 @@ class Update:
     options: UpdateOptions
     # When `target.existing` was read, on the monotonic clock.
     read_at: float = -math.inf
+    # The claims of anonymous volumes that the update detaches. `target.existing` has them detached already.
+    renewed: Sequence[ApiObject] = ()
 
     @property
     def objects(self) -> Sequence[ApiObject]:
@@ -144,14 +160,26 @@ class Update:
             ).delete_before
         return list({object_key(obj): obj for obj in found}.values())
 
+    def _steps(self, existing: Sequence[ApiObject]) -> Steps:
+        options = self.options
+        recreated = {self.conversion.services[name].label for name in options.recreated}
+        policy = StartPolicy(options.starts, options.replaces_changed, options.rerun_completed, recreated)
+        now_ns = self.deployed.client.now_ns()
+        return plan_steps(self.objects, existing, self._deleted_first(existing), policy, now_ns)
+
     async def apply(self, report: Callable[[Change], None], progress: ProgressPrinter) -> None:
         """Applies the objects, and deletes obsolete ones. It does not wait for pods to start."""
         existing = self.target.existing or ()
         if time.monotonic() - self.read_at > _STALE_SECONDS:
             existing = await read_existing(self.deployed)
         stored = {object_key(obj): obj for obj in existing}
-        wanted = {object_key(obj) for obj in self.objects}
-        deleted = self._deleted_first(existing)
+        steps = self._steps(existing)
+        wanted = {object_key(obj) for obj in steps.applied}
+        deleted = steps.deleted
+        detachments = [
+            p for each in self.renewed for p in annotation_patch(each, anonymous_volumes.detachment(each))
+        ]
+        await send(self.deployed, [*steps.patches_before, *detachments])
         stopping = [name for obj in deleted if isinstance(obj, Workload) for name in services_of(obj)]
         if stopping:
             progress.show(f"Stopping {', '.join(stopping)}")
@@ -160,7 +188,7 @@ class Update:
         for obj in deleted:
             if object_key(obj) not in wanted:
                 report(Change(obj, None))
-        for batch in independent_batches(self.objects):
+        for batch in independent_batches(steps.applied):
             results = await asyncio.gather(*map(self._apply_one, batch), return_exceptions=True)
             for obj, after in zip(batch, results, strict=True):
                 if not isinstance(after, BaseException):
@@ -168,6 +196,7 @@ class Update:
             for error in results:
                 if isinstance(error, BaseException):
                     raise error
+        await send(self.deployed, steps.patches_after)
         await self.delete_obsolete(report)
 
     async def _apply_one(self, obj: ApiObject) -> ApiObject:
@@ -194,10 +223,11 @@ class Update:
         """Returns the changes that `apply` would make, as the server's dry run computes them."""
         existing = self.target.existing or ()
         stored = {object_key(obj): obj for obj in existing}
-        deleted = {object_key(obj): obj for obj in self._deleted_first(existing)}
+        steps = self._steps(existing)
+        deleted = {object_key(obj): obj for obj in steps.deleted}
         new_namespaces = [obj for obj in self.objects if isinstance(obj, core.Namespace)]
         changes = []
-        for obj in self.objects:
+        for obj in steps.applied:
             if deleted.pop(object_key(obj), None) is not None:
                 # The object is replaced, so the server would compare it with one that is gone by then.
                 changes.append(Change(stored[object_key(obj)], obj))
@@ -265,11 +295,15 @@ async def prepare(
         )
     finally:
         progress.clear()
+    renewed: list[ApiObject] = []
+    if options.renews_volumes:
+        renewed = anonymous_volumes.claims_of(project.name, options.recreated, target.existing or ())
+        target = replace(target, existing=anonymous_volumes.as_detached(renewed, target.existing or ()))
     conversion = convert(project, target)
     notes = _notes_for(conversion, services)
     _raise_errors(notes)
     session.warn_all(map(str, notes))
-    update = Update(deployed, target, conversion, affected if services else (), options, read_at)
+    update = Update(deployed, target, conversion, affected if services else (), options, read_at, renewed)
     plan = update.plan(target.existing or ())
     if plan.conflicts:
         raise Reported([*(f"error: {each}" for each in plan.conflicts), "Nothing was changed."])

@@ -66,6 +66,8 @@ async def run_ps(session: Session) -> int:
         states.append(options.filter.removeprefix("status="))
     deployed, project = await find_project(session, session.arguments)
     containers = await deployed.containers(session.arguments)
+    if not options.all and not states:
+        containers = [each for each in containers if not each.is_held]
     services = (await deployed.client.list(SERVICE, deployed.namespace, labels=deployed.selector)).items
     now_ns = session.now_ns()
     rows = [container_row(deployed.name, each, services, now_ns) for each in containers]
@@ -94,8 +96,8 @@ def container_row(
     project: str, container: ServiceContainer, services: Sequence[core.Service], now_ns: int
 ) -> Row:
     pod = container.pod
-    is_served = container.state != "exited" and not container.is_one_off
-    publishers = _publishers(container, services) if is_served else []
+    is_served = container.state != "exited" and not container.is_one_off and not container.is_held
+    publishers = publishers_of(container, services) if is_served else []
     last_exit = container.last_exit
     return Row(
         ID=pod.metadata.name,
@@ -145,6 +147,8 @@ def _status_text(container: ServiceContainer, now_ns: int) -> str:
     last_exit = container.last_exit
     if container.state == "removing":
         return "Stopping"
+    if container.state == "paused":
+        return f"Up {_since(container.status.state.running.startedAt, now_ns)} (Paused)"
     if container.state == "running":
         if is_marked_node_lost(container.pod):
             return "Unknown (its node is not ready)"
@@ -153,6 +157,8 @@ def _status_text(container: ServiceContainer, now_ns: int) -> str:
     if last_exit is not None:
         word = "Restarting" if container.state == "restarting" else "Exited"
         return f"{word} ({last_exit.exitCode}) {_since(last_exit.finishedAt, now_ns)} ago"
+    if container.is_held and container.state == "created":
+        return "Created"
     reason = (
         container.pod.status.reason
         or unscheduled_message(container.pod)
@@ -162,7 +168,7 @@ def _status_text(container: ServiceContainer, now_ns: int) -> str:
     return f"{word} ({_shortened(reason, _REASON_LENGTH_MAX)})" if reason else word
 
 
-def _publishers(container: ServiceContainer, services: Sequence[core.Service]) -> list[Publisher]:
+def publishers_of(container: ServiceContainer, services: Sequence[core.Service]) -> list[Publisher]:
     label = container.pod.metadata.labels.get(SERVICE_LABEL)
     found = []
     for service in filter(published_ports.publishes_ports, services):
@@ -241,12 +247,17 @@ async def run_ls(session: Session) -> int:
     namespace = session.settings.namespace if session.settings.is_namespace_explicit else ""
     # The number of containers in each state, by the project's name and namespace.
     projects: dict[tuple[str, str], Counter[str]] = {}
+    # The projects with a container that runs or is about to.
+    active: set[tuple[str, str]] = set()
 
     def counter_of(metadata: meta.ObjectMeta) -> Counter[str]:
         return projects.setdefault((metadata.labels[PROJECT_LABEL], metadata.namespace), Counter())
 
     for pod in await client.list(POD, namespace, labels=PROJECT_LABEL):
-        counter_of(pod.metadata).update(each.state for each in list_containers([pod]))
+        for each in list_containers([pod]):
+            counter_of(pod.metadata)[each.state] += 1
+            if each.state != "exited" and not each.is_held:
+                active.add((pod.metadata.labels[PROJECT_LABEL], pod.metadata.namespace))
     for kind in WORKLOAD_KINDS:
         for workload in await client.list(kind, namespace, labels=PROJECT_LABEL):
             if is_stopped(workload):
@@ -254,7 +265,7 @@ async def run_ls(session: Session) -> int:
     rows = [
         (name, ", ".join(f"{state}({count})" for state, count in sorted(states.items())), place)
         for (name, place), states in sorted(projects.items())
-        if options.all or set(states) - {"exited"}
+        if options.all or (name, place) in active
     ]
     if options.quiet:
         session.write("".join(f"{row[0]}\n" for row in rows))

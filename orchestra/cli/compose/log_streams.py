@@ -13,12 +13,14 @@ from typing import Final, NamedTuple
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import ApiError, BadRequest, NotFound
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.projects import DeployedProject
+from orchestra.cli.compose.control.watching import has_old_agent, key_of
+from orchestra.cli.compose.projects import DeployedProject, Workload
 from orchestra.cli.compose.workloads import is_finished, wanted_pods
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.compose.containers import ServiceContainer, list_containers
+from orchestra.compose.requests import container_names, stopped_containers
 from orchestra.objects.kinds import POD
 from orchestra.objects.times import parse_rfc3339, time_from_ns
 from orchestra.pb import core
@@ -90,11 +92,19 @@ class ContainerLog:
             with contextlib.suppress(BadRequest, NotFound):
                 await self.print_run(previous=True)
 
-    async def print_run(self, *, follow: bool = False, previous: bool = False) -> None:
+    async def print_all_runs(self, *, follow: bool = False) -> None:
+        """Prints the runs that the node still has. Raises: ApiError."""
+        if has_old_agent(self._container) and self._container.status.restartCount:
+            await self.print_previous_run()
+        await self.print_run(follow=follow, all_runs=True)
+
+    async def print_run(
+        self, *, follow: bool = False, previous: bool = False, all_runs: bool = False
+    ) -> None:
         """Prints the log of the container's newest run. Raises: ApiError."""
         until_ns = self._range.until_ns
         printed_until_ns = _parse_stamp(self._last_stamp)
-        async with contextlib.aclosing(self._batches(follow, previous)) as batches:
+        async with contextlib.aclosing(self._batches(follow, previous, all_runs)) as batches:
             async for batch in batches:
                 lines = batch
                 if printed_until_ns:
@@ -109,7 +119,9 @@ class ContainerLog:
         if follow:
             self._range = self._range._replace(tail=None)
 
-    async def _batches(self, follow: bool, previous: bool) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
+    async def _batches(
+        self, follow: bool, previous: bool, all_runs: bool
+    ) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
         since_ns = self._range.since_ns
         stream = self._deployed.client.logs(
             self._deployed.namespace,
@@ -120,6 +132,7 @@ class ContainerLog:
             tail_lines=self._range.tail,
             since_time=None if since_ns is None else time_from_ns(since_ns),
             timestamps=True,
+            all_runs=all_runs,
         )
         rest = b""
         async with stream:
@@ -153,6 +166,8 @@ class _Followed:
     def __init__(self, container: ServiceContainer) -> None:
         self.container = container
         self.is_gone = False
+        # Whether a task follows the container. None does while it is stopped.
+        self.has_task = False
         self.changed = asyncio.Event()
 
     async def wait_until(self, holds: Callable[[ServiceContainer], bool]) -> None:
@@ -185,7 +200,14 @@ class LogFollower:
         self._services = services
         self._printer = printer
         self._range = log_range
-        self._earlier_uids = {pod.metadata.uid for pod in earlier_pods}
+        earlier = list_containers(earlier_pods)
+        # By key, how many runs of a container that does not run need no more attention.
+        self._handled_runs = {
+            key_of(each): each.exit_count
+            for each in earlier
+            if each.state == "created" or (each.state == "exited" and log_range.tail == 0)
+        }
+        self._earlier = set(map(key_of, earlier))
         self._is_printed = is_printed
         self._on_exit = on_exit
         # By the pod's uid and the container's name.
@@ -217,12 +239,17 @@ class LogFollower:
             present.add(key)
             if key not in self._followed:
                 self._followed[key] = _Followed(container)
-                task = asyncio.create_task(self._follow(self._followed[key]))
+            followed = self._followed[key]
+            followed.container = container
+            followed.changed.set()
+            has_news = container.is_running or container.exit_count > self._handled_runs.get(key, 0)
+            if has_news and not followed.has_task:
+                followed.has_task = True
+                task = asyncio.create_task(self._follow(followed))
                 self._tasks.add(task)
                 task.add_done_callback(self._forget)
-            self._followed[key].container = container
-            self._followed[key].changed.set()
         for key in self._followed.keys() - present:
+            self._handled_runs.pop(key, None)
             gone = self._followed.pop(key)
             gone.is_gone = True
             gone.changed.set()
@@ -241,35 +268,38 @@ class LogFollower:
             if self._tasks or not self._has_listed:
                 continue
             workloads = await self._deployed.workloads(self._services)
-            if any(wanted_pods(each) and not is_finished(each) for each in workloads):
+            if any(map(self._may_run, workloads)):
                 continue
             # A Job may have finished before the watch has brought its pod.
             containers = await self._deployed.containers(self._services)
             if not self._tasks and all(
-                (each.pod.metadata.uid, each.spec.name) in self._followed for each in containers
+                not each.is_running and each.exit_count <= self._handled_runs.get(key_of(each), 0)
+                for each in containers
             ):
                 return
 
+    def _may_run(self, workload: Workload) -> bool:
+        is_held = set(stopped_containers(workload)).issuperset(container_names(workload, self._services))
+        return bool(wanted_pods(workload)) and not is_finished(workload) and not is_held
+
     async def _follow(self, followed: _Followed) -> None:
-        """Prints each run of a container, and its exit. Returns when the container will not run again."""
-        await followed.wait_until(
-            lambda each: each.is_running or each.exit_count > 0 or each.state == "exited"
-        )
+        """Prints each run of a container, and its exit. Returns when the container has stopped."""
         first = followed.container
-        is_earlier = first.pod.metadata.uid in self._earlier_uids
-        if is_earlier and first.state == "exited" and self._range.tail == 0:
-            # Only what happens from now on is wanted, and this container has nothing more to say.
-            return
-        log_range = self._range if is_earlier else self._range._replace(tail=None)
+        key = key_of(first)
+        shows_past = key in self._earlier and key not in self._handled_runs
+        log_range = self._range if shows_past else self._range._replace(tail=None)
         log = (
             ContainerLog(self._deployed, first, self._printer, log_range) if self._is_printed(first) else None
         )
         # The number of runs whose end has been handled.
         ended = first.status.restartCount
-        has_missed_run = ended > 0
+        has_missed_run = not shows_past and ended > self._handled_runs.get(key, 0)
         while not followed.is_gone:
             if log is not None and (followed.container.is_running or followed.container.exit_count):
-                await self._print_run(followed, log, first.title, with_previous=has_missed_run)
+                await self._print_run(
+                    followed, log, first.title, with_previous=has_missed_run, all_runs=shows_past
+                )
+            shows_past = False
             await followed.wait_until(lambda each: each.exit_count > ended or each.state == "exited")  # noqa: B023
             container = followed.container
             has_missed_run = container.exit_count > ended + 1
@@ -280,6 +310,8 @@ class LogFollower:
             if container.state == "exited":
                 if log is not None and has_missed_run:
                     await self._print_run(followed, log, first.title, with_previous=True)
+                self._handled_runs[key] = container.exit_count
+                followed.has_task = False
                 return
             ended = container.exit_count
             await followed.wait_until(
@@ -287,7 +319,13 @@ class LogFollower:
             )
 
     async def _print_run(
-        self, followed: _Followed, log: ContainerLog, title: str, *, with_previous: bool
+        self,
+        followed: _Followed,
+        log: ContainerLog,
+        title: str,
+        *,
+        with_previous: bool,
+        all_runs: bool = False,
     ) -> None:
         """Follows a run to its end. While its node cannot be reached, it warns once and keeps trying."""
         has_warned = False
@@ -295,7 +333,7 @@ class LogFollower:
             try:
                 if with_previous:
                     await log.print_previous_run()
-                await log.print_run(follow=True)
+                await (log.print_all_runs if all_runs else log.print_run)(follow=True)
                 return
             except ApiError as error:
                 if followed.is_gone or isinstance(error, NotFound):

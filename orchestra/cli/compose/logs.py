@@ -47,9 +47,7 @@ async def run_logs(session: Session) -> int:
             continue
         log = ContainerLog(deployed, container, printer, log_range)
         try:
-            if container.status.restartCount:
-                await log.print_previous_run()
-            await log.print_run()
+            await log.print_all_runs()
         except ApiError as error:
             printer.warn(container.title, error)
             code = 1

@@ -10,14 +10,16 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.cli.compose.projects import Workload, services_of
-from orchestra.cli.compose.workloads import is_finished, wanted_pods
+from orchestra.cli.compose.workloads import is_current, is_finished, is_unobserved, wanted_pods
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods import readiness, start_order
 from orchestra.objects.pods.images import PULL_FAILURES
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.lifecycle import states
+from orchestra.objects.pods.lifecycle.requests import listed_containers
+from orchestra.objects.pods.phases import FINISHED, RESTARTED_REASON, START_QUEUED, STOPPED_REASON
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import apps, batch, core
 
@@ -38,7 +40,8 @@ _SETTLE_SECONDS_MAX: Final = 1.0
 _SETTLE_AFTER_CRASH_SECONDS: Final = 3.0
 # The text of a container that only needs a moment.
 STARTING: Final = "Starting"
-_NORMAL_WAITING: Final = ("", "ContainerCreating", "PodInitializing")
+_NORMAL_WAITING: Final = ("", "ContainerCreating", "PodInitializing", STOPPED_REASON)
+_REQUESTED_EXITS: Final = (STOPPED_REASON, RESTARTED_REASON)
 
 
 class Status(NamedTuple):
@@ -92,10 +95,7 @@ def observe(
                     text="Running, and others wait until it has completed", patience=math.inf
                 )
             found.append(status)
-        is_unobserved = isinstance(workload, apps.DaemonSet) and (
-            workload.status.observedGeneration < workload.metadata.generation
-        )
-        if (len(current) < wanted_pods(workload) and not is_finished(workload)) or is_unobserved:
+        if (len(current) < wanted_pods(workload) and not is_finished(workload)) or is_unobserved(workload):
             found.append(_missing_pods_status(workload, [pod for pod in own if pod not in current]))
     return found
 
@@ -103,7 +103,7 @@ def observe(
 def _awaited_conditions(pods: Sequence[core.Pod]) -> dict[tuple[str, str], set[str]]:
     """Returns what waiting pods require of each workload, by its kind and name."""
     awaited: dict[tuple[str, str], set[str]] = {}
-    for pod in filter(start_order.has_start_order_gate, pods):
+    for pod in filter(start_order.waits_for_start_order, pods):
         for each in dependencies_of(pod):
             if each.required:
                 awaited.setdefault((each.kind, each.name), set()).add(each.condition)
@@ -117,13 +117,7 @@ def dependencies_of(pod: core.Pod | core.PodTemplateSpec) -> list[start_order.De
 
 def _current_pods(workload: Workload, pods: Sequence[core.Pod]) -> list[core.Pod]:
     """Returns the pods that have the workload's present template, and count as its replicas."""
-    key = start_order.CONFIG_HASH_LABEL
-    config_hash = workload.spec.template.metadata.labels.get(key)
-    current = [
-        pod
-        for pod in pods
-        if pod.metadata.labels.get(key) == config_hash and not pod.metadata.HasField("deletionTimestamp")
-    ]
+    current = [pod for pod in pods if is_current(pod, workload)]
     if not isinstance(workload, batch.Job):
         return [pod for pod in current if pod.status.phase not in FINISHED]
     current = [
@@ -156,6 +150,15 @@ def _status_of(
     status = Status(f"Container {container.title}", "", container=container)
     pod = container.pod
     last_exit = container.last_exit
+    if container.is_held and not start_order.has_start_order_gate(pod):
+        if container.spec.name not in listed_containers(pod.metadata.annotations, START_QUEUED):
+            return status._replace(text="Stopped")
+        text = f"Waiting for {', '.join(each.name for each in dependencies_of(pod))}"
+        return status._replace(text=text, patience=_NO_PROGRESS_SECONDS, may_depend_on_others=True)
+    if states.is_starting_on_request(pod, container.status):
+        return _unstarted_status(status, container)
+    if container.state == "paused":
+        return status._replace(text="Paused", patience=_UNSCHEDULABLE_SECONDS)
     if container.state == "running":
         if readiness.is_marked_node_lost(pod):
             return status._replace(
@@ -212,7 +215,7 @@ def _running_status(
         # The check's own `retries` and `start_period` limit this wait.
         return status._replace(text="Waiting for its health check", patience=math.inf)
     last_exit = container.last_exit
-    has_crashed = last_exit is not None and last_exit.reason != "Restarted"
+    has_crashed = last_exit is not None and last_exit.reason not in _REQUESTED_EXITS
     usual_seconds = _SETTLE_SECONDS_MAX if expectations.needs_health else _SETTLE_SECONDS_MIN
     settle_seconds = _SETTLE_AFTER_CRASH_SECONDS if has_crashed else usual_seconds
     is_old = not has_crashed and container.status.containerID in expectations.running_before

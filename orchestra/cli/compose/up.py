@@ -9,9 +9,10 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import UsageError
 from orchestra.cli.compose.addresses import address_lines
+from orchestra.cli.compose.control.starting import removing_predecessors
+from orchestra.cli.compose.control.stopping import grace_seconds_of, stop_services, wait_until_created
 from orchestra.cli.compose.deploying import Change, Update, UpdateOptions, prepare
 from orchestra.cli.compose.images import ImagePolicy
-from orchestra.cli.compose.lifecycle import grace_seconds_of, stop_services
 from orchestra.cli.compose.log_streams import LogFollower, LogPrinter, LogRange
 from orchestra.cli.compose.projects import (
     Workload,
@@ -23,6 +24,7 @@ from orchestra.cli.compose.projects import (
 )
 from orchestra.cli.compose.startup import Expectations
 from orchestra.cli.compose.waiting import wait_for_services
+from orchestra.cli.compose.workloads import is_finished
 from orchestra.cli.local.on_demand import ensure_cluster
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.printing.names import object_name
@@ -38,6 +40,12 @@ _ATTACHED_FLAGS: Final = (
     "attach",
     "attach-dependencies",
 )
+_EXCLUSIVE_FLAGS: Final = (
+    ("build", "no-build"),
+    ("force-recreate", "no-recreate"),
+    ("renew-anon-volumes", "no-recreate"),
+    ("wait", "no-start"),
+)
 _OUTCOME_WORDS: Final = {
     "created": "Created",
     "configured": "Updated",
@@ -52,12 +60,13 @@ _LAST_LINES_SECONDS: Final = 2.0
 
 async def run_up(session: Session) -> int:
     options = session.options
-    is_detached = options.detach or options.wait or options.dry_run
+    is_detached = options.detach or options.wait or options.dry_run or options.no_start
     attached_flags = sorted(session.given_flags.intersection(_ATTACHED_FLAGS))
-    if attached_flags and (options.detach or options.wait):
-        raise UsageError(f"--{attached_flags[0]} does not go with --detach or --wait")
-    if options.build and options.no_build:
-        raise UsageError("--build does not go with --no-build")
+    if attached_flags and (options.detach or options.wait or options.no_start):
+        raise UsageError(f"--{attached_flags[0]} does not go with --detach, --wait or --no-start")
+    for one, other in _EXCLUSIVE_FLAGS:
+        if all(getattr(options, name.replace("-", "_")) for name in (one, other)):
+            raise UsageError(f"--{one} does not go with --{other}")
     project, named = read_with_selection(session, session.arguments)
     defined = project.model["services"]
     if not defined:
@@ -80,7 +89,12 @@ async def run_up(session: Session) -> int:
             remove_orphans=options.remove_orphans,
             rerun_completed=True,
             reuses_data=options.reuse_data,
-            recreated=(named or list(defined)) if options.force_recreate else (),
+            recreated=(named or list(defined))
+            if options.force_recreate or options.renew_anon_volumes
+            else (),
+            renews_volumes=options.renew_anon_volumes,
+            starts=not options.no_start,
+            replaces_changed=not options.no_recreate,
         ),
     )
     if options.dry_run:
@@ -90,8 +104,18 @@ async def run_up(session: Session) -> int:
     if not is_detached:
         return await _AttachedRun(session, project, update, named, progress).run()
     await apply_with_progress(update, progress)
-    await _finish(session, update, Expectations(needs_health=options.wait), progress)
+    if options.no_start:
+        await wait_until_created(update.deployed, update.services, progress)
+    else:
+        await _finish(session, update, Expectations(needs_health=options.wait), progress)
     return 0
+
+
+async def run_create(session: Session) -> int:
+    """Does what `up --no-start` does. The flags that only `up` has are unset."""
+    unset = ("detach", "wait", "no_deps", "renew_anon_volumes", "exit_code_from")
+    vars(session.options).update(dict.fromkeys(unset, False), attach=[], no_attach=[], no_start=True)
+    return await run_up(session)
 
 
 def image_policy(session: Session) -> ImagePolicy:
@@ -151,15 +175,18 @@ async def wait_until_started(
     timeout_seconds: float = 0,
 ) -> None:
     """Waits for the services of an update, and then deletes what only their old pods have used."""
-    await wait_for_services(
-        update.deployed,
-        update.services or list(update.conversion.services),
-        expectations._replace(running_before=update.running_before),
-        progress,
-        timeout_seconds=timeout_seconds,
-        # With --no-deps, the update lacks dependencies that the pods would otherwise wait for.
-        ignores_dependencies=bool(update.services),
-    )
+    stored = update.target.existing or ()
+    has_finished = any(is_finished(obj) for obj in stored if isinstance(obj, Workload))
+    async with removing_predecessors(update.deployed, is_needed=has_finished):
+        await wait_for_services(
+            update.deployed,
+            update.services or list(update.conversion.services),
+            expectations._replace(running_before=update.running_before),
+            progress,
+            timeout_seconds=timeout_seconds,
+            # With --no-deps, the update lacks dependencies that the pods would otherwise wait for.
+            ignores_dependencies=bool(update.services),
+        )
     await update.delete_obsolete(lambda change: None)
 
 

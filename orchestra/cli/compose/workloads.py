@@ -1,41 +1,36 @@
-"""Stops, starts and deletes the workloads of a Compose project.
+"""Deletes the workloads of a Compose project, and stops and starts them by removing their pods.
 
-Kubernetes has no stopped container. So a *stopped* service keeps its workload, without pods: a Deployment
-or a StatefulSet has zero replicas, a Job is suspended, and a DaemonSet selects no node.
+Stopping a container normally keeps its pod: see `control/stopping.py`. With an old agent, and in earlier
+releases, a *stopped* service instead keeps only its workload: a Deployment or a StatefulSet has zero
+replicas, a Job is suspended, and a DaemonSet selects no node.
 """
 
 import asyncio
 import contextlib
-import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
+from orchestra.cli.compose.control.watching import pods_when
 from orchestra.cli.compose.projects import DeployedProject, Workload
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.compose.conversion.stopping import STOPPED, resume_patch
+from orchestra.compose.requests import JOB_LABELS
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods import start_order
+from orchestra.objects.pods.lifecycle.requests import STOPPED_CONTAINERS
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core
 
 # How long a deletion may take beyond the pods' grace period.
 _DELETION_SECONDS: Final = 60
-_POLL_SECONDS: Final = 0.05
-# The labels that the API server adds to a Job's template, and that belong to that one Job.
-_JOB_LABELS: Final = (
-    "controller-uid",
-    "job-name",
-    "batch.kubernetes.io/controller-uid",
-    "batch.kubernetes.io/job-name",
-)
 
 
 def is_stopped(workload: Workload) -> bool:
-    """Whether `compose stop` has stopped a workload."""
+    """Whether `compose stop` has removed the pods of a workload."""
     if isinstance(workload, batch.Job):
         return workload.spec.suspend
     if isinstance(workload, apps.DaemonSet):
@@ -51,6 +46,21 @@ def is_finished(workload: Workload) -> bool:
 def has_succeeded(workload: Workload) -> bool:
     """Whether a workload is a Job whose pods have all exited with 0."""
     return isinstance(workload, batch.Job) and jobs.true_condition(workload.status, jobs.COMPLETE) is not None
+
+
+def is_unobserved(workload: Workload) -> bool:
+    """Whether a workload is a DaemonSet whose controller has yet to say how many pods it wants."""
+    return (
+        isinstance(workload, apps.DaemonSet)
+        and workload.status.observedGeneration < workload.metadata.generation
+    )
+
+
+def is_current(pod: core.Pod, workload: Workload) -> bool:
+    """Whether a pod has the workload's present template, and is not being deleted."""
+    key = start_order.CONFIG_HASH_LABEL
+    has_template = pod.metadata.labels.get(key) == workload.spec.template.metadata.labels.get(key)
+    return has_template and not pod.metadata.HasField("deletionTimestamp")
 
 
 def wanted_pods(workload: Workload) -> int:
@@ -88,12 +98,6 @@ async def _patch(deployed: DeployedProject, workload: Workload, patch: dict[str,
     await deployed.client.patch(kind_of(workload), deployed.namespace, workload.metadata.name, patch, "merge")
 
 
-async def run_again(deployed: DeployedProject, job: batch.Job) -> None:
-    """Replaces a finished Job with an equal one, since a Job cannot be restarted. Raises: OrchestraError."""
-    await delete(deployed, [job], None)
-    await deployed.client.create(as_new_job(job))
-
-
 def as_new_job(job: batch.Job) -> batch.Job:
     """Returns a stored Job without its status, and without what the API server has generated for it."""
     new = batch.Job(spec=job.spec)
@@ -101,21 +105,27 @@ def as_new_job(job: batch.Job) -> batch.Job:
     new.metadata.namespace = job.metadata.namespace
     new.metadata.labels.update(job.metadata.labels)
     new.metadata.annotations.update(job.metadata.annotations)
+    new.metadata.annotations.pop(STOPPED_CONTAINERS, None)
     new.spec.ClearField("selector")
-    for label in _JOB_LABELS:
+    for label in JOB_LABELS:
         new.spec.template.metadata.labels.pop(label, None)
     return new
 
 
 async def delete(deployed: DeployedProject, objects: Sequence[ApiObject], grace_seconds: int | None) -> None:
     """Deletes objects, and waits until they and their pods are gone. Raises: OrchestraError."""
-    client = deployed.client
-    await _extend_grace_periods(deployed, objects, grace_seconds)
-    remaining = []
-    for obj in objects:
+    await wait_until_gone(deployed, await delete_with_pods(deployed, objects, grace_seconds))
+
+
+async def delete_with_pods(
+    deployed: DeployedProject, objects: Sequence[ApiObject], grace_seconds: int | None
+) -> list[ApiObject]:
+    """Deletes objects, and waits only for their pods. Returns the objects that may still exist."""
+
+    async def delete_one(obj: ApiObject) -> bool:
         metadata = obj.metadata
-        with contextlib.suppress(NotFound, PreconditionFailed):
-            _, is_gone = await client.delete(
+        try:
+            _, is_gone = await deployed.client.delete(
                 kind_of(obj),
                 metadata.namespace,
                 metadata.name,
@@ -123,13 +133,24 @@ async def delete(deployed: DeployedProject, objects: Sequence[ApiObject], grace_
                 propagation="Foreground" if template_of(obj) is not None else "Background",
                 uid=metadata.uid,
             )
-            if not is_gone:
-                remaining.append(obj)
+        except (NotFound, PreconditionFailed):
+            return True
+        return is_gone
+
+    await _extend_grace_periods(deployed, objects, grace_seconds)
+    are_gone = await asyncio.gather(*map(delete_one, objects))
+    remaining = [obj for obj, is_gone in zip(objects, are_gone, strict=True) if not is_gone]
     await _wait_until_pods_end(deployed, remaining, grace_seconds)
-    for obj in remaining:
+    return remaining
+
+
+async def wait_until_gone(deployed: DeployedProject, objects: Sequence[ApiObject]) -> None:
+    """Waits until deleted objects are gone. Raises: OrchestraError."""
+
+    async def wait_for(obj: ApiObject) -> None:
         try:
             async with asyncio.timeout(_DELETION_SECONDS):
-                await wait_until_deleted(client, obj)
+                await wait_until_deleted(deployed.client, obj)
         except TimeoutError:
             name = f"{kind_of(obj).singular}/{obj.metadata.name}"
             raise OrchestraError(
@@ -137,16 +158,16 @@ async def delete(deployed: DeployedProject, objects: Sequence[ApiObject], grace_
                 f"`orchestra describe {name} -n {deployed.namespace}`"
             ) from None
 
+    await asyncio.gather(*map(wait_for, objects))
 
-async def _remaining_pods(deployed: DeployedProject, owners: Sequence[ApiObject]) -> list[core.Pod]:
+
+def _remaining_pods(pods: Iterable[core.Pod], owners: Sequence[ApiObject]) -> list[core.Pod]:
     """Returns these pods, and those of these workloads, except for finished ones that nobody has deleted."""
     labels = {obj.metadata.labels.get(SERVICE_LABEL) for obj in owners if template_of(obj) is not None}
     uids = {obj.metadata.uid for obj in owners if isinstance(obj, core.Pod)}
-    if not labels and not uids:
-        return []
     return [
         pod
-        for pod in await deployed.pods()
+        for pod in pods
         if (pod.metadata.labels.get(SERVICE_LABEL, "") in labels or pod.metadata.uid in uids)
         and (pod.status.phase not in FINISHED or pod.metadata.HasField("deletionTimestamp"))
     ]
@@ -171,7 +192,7 @@ async def _extend_grace_periods(
     """
     if grace_seconds is None:
         return
-    for pod in await _remaining_pods(deployed, owners):
+    for pod in _remaining_pods(await deployed.pods(), owners):
         is_exclusive = pod.metadata.annotations.get(start_order.EXCLUSIVE) == "true"
         if is_exclusive and grace_seconds > pod.spec.terminationGracePeriodSeconds:
             await _delete_pod(deployed, pod, grace_seconds)
@@ -181,24 +202,30 @@ async def _wait_until_pods_end(
     deployed: DeployedProject, owners: Sequence[ApiObject], grace_seconds: int | None
 ) -> None:
     """Waits until these pods, and those of these workloads, are gone. Finished ones may stay undeleted."""
-    began = time.monotonic()
+    templates = [obj if isinstance(obj, core.Pod) else template_of(obj) for obj in owners]
+    graces = [each.spec.terminationGracePeriodSeconds for each in templates if each is not None]
+    if not graces:
+        return
+    seconds = max(grace_seconds or 0, *graces) + _DELETION_SECONDS
     # The uids of the pods whose grace period has been shortened to `grace_seconds`.
     shortened: set[str] = set()
+
+    def to_shorten(pods: Sequence[core.Pod]) -> list[core.Pod]:
+        terminating = (
+            pod for pod in _remaining_pods(pods, owners) if pod.metadata.HasField("deletionTimestamp")
+        )
+        return [pod for pod in terminating if grace_seconds is not None and pod.metadata.uid not in shortened]
+
     while True:
-        pods = await _remaining_pods(deployed, owners)
-        if not pods:
-            return
-        for pod in pods:
-            is_terminating = pod.metadata.HasField("deletionTimestamp")
-            if grace_seconds is not None and is_terminating and pod.metadata.uid not in shortened:
-                shortened.add(pod.metadata.uid)
-                await _delete_pod(deployed, pod, grace_seconds)
-        waited = time.monotonic() - began
-        longest_grace = max(grace_seconds or 0, *(pod.spec.terminationGracePeriodSeconds for pod in pods))
-        if waited > longest_grace + _DELETION_SECONDS:
-            pod = pods[0]
-            raise OrchestraError(
-                f"the pod {pod.metadata.name} has not stopped after {waited:.0f} s. Its node "
-                f"{pod.spec.nodeName} may be unreachable: see `orchestra get nodes`"
-            )
-        await asyncio.sleep(min(1.0, _POLL_SECONDS + waited / 20))
+        pods = await pods_when(
+            deployed, lambda pods: bool(to_shorten(pods)) or not _remaining_pods(pods, owners), seconds
+        )
+        if not (due := to_shorten(pods)):
+            break
+        shortened.update(pod.metadata.uid for pod in due)
+        await asyncio.gather(*(_delete_pod(deployed, pod, grace_seconds or 0) for pod in due))
+    for pod in _remaining_pods(pods, owners):
+        raise OrchestraError(
+            f"the pod {pod.metadata.name} has not stopped after {seconds} s. Its node "
+            f"{pod.spec.nodeName} may be unreachable: see `orchestra get nodes`"
+        )

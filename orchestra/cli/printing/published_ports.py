@@ -16,7 +16,7 @@ _HTTP_PORTS: Final = (80, 3000, 5000, 8000, 8080, 8081, 8096, 8123, 8888, 9000, 
 
 def port_lines(service: core.Service, *, is_local: bool) -> Iterator[str]:
     """Yields where each published port of a Service answers. `is_local`: this machine is one of the nodes."""
-    if not published_ports.publishes_ports(service):
+    if not published_ports.publishes_ports(service) or published_ports.is_suspended(service):
         return
     name = service.metadata.labels.get(SERVICE_LABEL, service.metadata.name)
     hosts, remark = _hosts_of(service, is_local=is_local)

@@ -172,12 +172,14 @@ class PodCalls:
         timestamps: bool = False,
         limit_bytes: int | None = None,
         deleted: api.DeletedPod | None = None,
+        all_runs: bool = False,
     ) -> LogStream:
         """Streams a container's log: `async for data in client.logs("default", "web-1", follow=True)`.
 
         container: may be left out if the pod has only one.
         previous: streams the log of the run before the last restart.
         deleted: an item of `deleted_pods`, to stream the log that its node has kept.
+        all_runs: begins with the earlier runs that the node still has.
         """
         options = api.LogOptions(
             container=container,
@@ -188,6 +190,7 @@ class PodCalls:
             since_time=since_time,
             timestamps=timestamps,
             limit_bytes=limit_bytes,
+            all_runs=all_runs,
         )
         request = api.LogRequest(namespace=namespace, pod=pod, options=options)
         if deleted is not None:

@@ -27,6 +27,8 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.pb import storage
 
+# On the claim of an anonymous volume: removing its service detaches it. See `compose/anonymous_volumes.py`.
+LEFT_BY_DOWN: Final = "orchestra.dev/compose-left-by-down"
 # On a claim: the Compose file has chosen its class, so that the class is among the fields that `apply` owns.
 _HAS_CLASS: Final = "orchestra.dev/compose-class"
 # The size of a claim for which the file gives none. It only has to be free on the node's disk when the volume
@@ -147,6 +149,10 @@ class Claims:
         size = extension.size or _NOMINAL_BYTES
         storage_class = extension.storage_class
         stored = context.existing(kinds.PERSISTENT_VOLUME_CLAIM, name)
+        if identity.startswith("anonymous:") and (
+            stored is None or LEFT_BY_DOWN in stored.metadata.annotations
+        ):
+            annotations[LEFT_BY_DOWN] = "true"
         if stored is not None:
             # A claim neither shrinks nor changes its class.
             size = max(size, volumes.storage_bytes(stored.spec.resources.requests))

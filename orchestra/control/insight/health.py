@@ -5,7 +5,7 @@ The states are:
     WELL      as desired
     BUSY      making progress, such as starting or rolling out
     BAD       needs attention
-    IDLE      inactive, but not at fault: completed, suspended, scaled to zero, cordoned, or an unbound claim
+    IDLE      inactive, but not at fault: completed, suspended, stopped, scaled to zero, cordoned, or unbound
     LEAVING   being deleted
     FAILED    a failed pod, which is kept for its logs
 """
@@ -21,6 +21,8 @@ from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
+from orchestra.objects.pods.lifecycle import requests, states
+from orchestra.objects.pods.phases import PAUSED_REASON, RESTARTED_REASON, STOPPED_REASON
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import (
     RESTARTING,
@@ -51,6 +53,7 @@ MOUNT_GRACE_NS: Final = 10 * NS_PER_SECOND
 STEADY_NS: Final = 60 * NS_PER_SECOND
 # The values of the STATUS column of `kubectl get pods` for a pod that is not ready yet, but has no error.
 _STARTING: Final = frozenset(("", "Pending", "ContainerCreating", "PodInitializing", "Running", "NotReady"))
+_NO_CRASH_REASONS: Final = (*UNSEEN_EXIT_REASONS, STOPPED_REASON, RESTARTED_REASON)
 _BAD_NODE_CONDITIONS: Final = (
     DISK_FAILURE,
     "MemoryPressure",
@@ -85,9 +88,12 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     if pod.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, status)
     if is_ready(pod):
-        if restarts > 1 and now_ns < restarted_ns + STEADY_NS and not _was_last_restarted_by_reboot(pod):
+        if restarts > 1 and now_ns < restarted_ns + STEADY_NS and _was_last_restarted_by_crash(pod):
             return Health(BAD, RESTARTING, restarted_ns + STEADY_NS)
         return Health(WELL, status)
+    if states.is_idle_on_request(pod):
+        is_paused = any(states.state_of(pod, each) == "paused" for each in pod.spec.containers)
+        return Health(IDLE, PAUSED_REASON if is_paused else STOPPED_REASON)
     if is_marked_node_lost(pod):
         # The workload's health then depends on the temporary replica.
         state = LEAVING if is_silent_original(pod) else BAD
@@ -96,6 +102,9 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
         return Health(BUSY, status)
     if not pod.spec.nodeName and unscheduled_message(pod):
         return Health(BAD, "Unschedulable")
+    if status == STOPPED_REASON:
+        # The node has yet to start it.
+        return Health(BUSY, status)
     # A status such as "Init:1/2" shows normal progress.
     if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
         return Health(BAD, status)
@@ -104,10 +113,10 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     return Health(BUSY, status, due_ns) if now_ns < due_ns else Health(BAD, status)
 
 
-def _was_last_restarted_by_reboot(pod: core.Pod) -> bool:
+def _was_last_restarted_by_crash(pod: core.Pod) -> bool:
     statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
     exits = (each.lastState.terminated for each in statuses)
-    return max(exits, key=lambda each: time_ns(each.finishedAt)).reason in UNSEEN_EXIT_REASONS
+    return max(exits, key=lambda each: time_ns(each.finishedAt)).reason not in _NO_CRASH_REASONS
 
 
 def _cannot_mount(pod: core.Pod) -> bool:
@@ -128,6 +137,9 @@ def of_workload(
     kind = kind_of(obj)
     if obj.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, "Being deleted")
+    if _is_idle_on_request(obj, pods_per_state):
+        is_stopped = obj.metadata.annotations.get(requests.STOPPED_CONTAINERS)
+        return Health(IDLE, "Stopped" if is_stopped else "Stopped or paused")
     if isinstance(obj, batch.Job):
         return _of_job(obj, pods_per_state)
     if isinstance(obj, batch.CronJob):
@@ -151,6 +163,17 @@ def of_workload(
         return Health(BUSY, f"Paused, {ready_text}")
     updated = updated_pods(obj)
     return Health(BUSY, ready_text if updated is None else f"{updated} of {progress.wanted} updated")
+
+
+def _is_idle_on_request(obj: WorkloadOrCronJob, pods_per_state: Mapping[int, int]) -> bool:
+    """Whether a user has stopped or paused a Compose service."""
+    if SERVICE_LABEL not in obj.metadata.labels or any(map(pods_per_state.get, (WELL, BUSY, BAD))):
+        return False
+    if obj.metadata.annotations.get(requests.STOPPED_CONTAINERS):
+        return True
+    # The pods of a Job are also idle once they have succeeded.
+    has_succeeded = isinstance(obj, batch.Job) and obj.status.succeeded > 0
+    return bool(pods_per_state.get(IDLE)) and not has_succeeded
 
 
 def updated_pods(obj: ObjectWithStatus) -> int | None:

@@ -5,16 +5,23 @@ and reports those that are unavailable. The leader writes the result to the Serv
 docs/how-to/load-balancers.md.
 """
 
+import re
 import zlib
 from ipaddress import IPv6Address, ip_address
 from typing import Final
 
+from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 
 # The spec.loadBalancerClass of a Service with published ports.
 HOST_PORTS_CLASS: Final = "orchestra.dev/host-ports"
 # On such a Service: the only IP address at which the ports answer. Nodes that lack it do not serve them.
 HOST_IP: Final = "orchestra.dev/host-ip"
+# On such a Service: with "true", no node serves its ports, and its status is empty.
+SUSPENDED: Final = "orchestra.dev/ports-suspended"
+# On such a Service: when it was last resumed, in nanoseconds since the epoch. Of two Services that ask for
+# one port, the one that has asked for longer gets it.
+RESUMED_AT: Final = "orchestra.dev/ports-resumed-at"
 # The type of the Service's condition that is True while every ready node serves all the ports.
 PORTS_PUBLISHED: Final = "PortsPublished"
 # The most ports that one Service may publish.
@@ -28,6 +35,17 @@ PENDING_ADVICE: Final = (
 def publishes_ports(service: core.Service) -> bool:
     """Whether a Service answers at its ports on the addresses of every node."""
     return service.spec.loadBalancerClass == HOST_PORTS_CLASS and service.spec.type == "LoadBalancer"
+
+
+def is_suspended(service: core.Service) -> bool:
+    return service.metadata.annotations.get(SUSPENDED) == "true"
+
+
+def asking_since_ns(service: core.Service) -> int:
+    """Returns since when a Service asks for its ports, in nanoseconds since the epoch."""
+    text = service.metadata.annotations.get(RESUMED_AT, "")
+    resumed_ns = int(text) if re.fullmatch("[0-9]{1,20}", text) else 0
+    return max(ns_of(service.metadata.creationTimestamp), resumed_ns)
 
 
 def ports_id(service: core.Service) -> str:

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from orchestra.objects.pods.phases import STATE_PREFIX
 from orchestra.pb import core
 
 # The reason with which the master sets a pod's Ready condition to False when it loses contact with the node.
@@ -33,7 +34,9 @@ NO_HEALTH_CHECK: Final = "NoHealthCheck"
 
 def is_agent_condition(condition_type: str) -> bool:
     """Whether the node's agent writes the pod conditions of this type."""
-    return condition_type in AGENT_CONDITIONS or condition_type.startswith(HEALTH_CONDITION_PREFIX)
+    return condition_type in AGENT_CONDITIONS or condition_type.startswith(
+        (HEALTH_CONDITION_PREFIX, STATE_PREFIX)
+    )
 
 
 def health_condition(pod: core.Pod, container: str) -> core.PodCondition | None:

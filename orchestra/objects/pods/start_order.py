@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from orchestra.objects import names
+from orchestra.objects.pods.phases import START_QUEUED
 from orchestra.pb import core
 
 # The name in spec.schedulingGates. The annotations below have no effect on a pod without it.
@@ -49,6 +50,11 @@ def has_start_order_gate(pod: core.Pod) -> bool:
     gates = pod.spec.schedulingGates
     # This runs for every change of every pod, and nearly all pods have no gates.
     return bool(gates) and any(gate.name == START_ORDER_GATE for gate in gates)
+
+
+def waits_for_start_order(pod: core.Pod) -> bool:
+    """Whether the pod waits at the gate, or has stopped containers that wait for its dependencies."""
+    return has_start_order_gate(pod) or START_QUEUED in pod.metadata.annotations
 
 
 def format_dependencies(dependencies: Iterable[Dependency]) -> str:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import FINISHED, PAUSED, STOPPED, requested_state
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.volumes import backups
@@ -51,7 +51,8 @@ def dumping_pods(pods: Sequence[core.Pod]) -> dict[SavedVolume, core.Pod]:
     candidates = defaultdict(list)
     for pod in pods:
         is_one_off = PROJECT_LABEL in pod.metadata.labels and not pod.metadata.ownerReferences
-        if _has_command(pod) and pod.status.phase not in FINISHED and not is_one_off:
+        is_down = pod.status.phase in FINISHED or _is_stopped_or_paused(pod)
+        if _has_command(pod) and not is_down and not is_one_off:
             candidates[_entry_for(pod)].append(pod)
 
     def rank(pod: core.Pod) -> tuple[bool, bool, bool, str]:
@@ -59,6 +60,13 @@ def dumping_pods(pods: Sequence[core.Pod]) -> dict[SavedVolume, core.Pod]:
         return pod.status.phase != "Running", is_stopping, not is_ready(pod), pod.metadata.name
 
     return {saved: min(each, key=rank) for saved, each in candidates.items()}
+
+
+def _is_stopped_or_paused(pod: core.Pod) -> bool:
+    """Whether a user has stopped or paused the container that would run a pod's dump."""
+    named = (pod.metadata.annotations.get(key) for key in _CONTAINER_KEYS)
+    name = next(filter(None, (*named, *(each.name for each in pod.spec.containers))), "")
+    return requested_state(pod, name) in (STOPPED, PAUSED)
 
 
 def _has_command(pod: core.Pod) -> bool:

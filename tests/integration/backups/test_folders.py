@@ -90,6 +90,8 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert "2 of 2 volumes" in (await vault.type(f"snapshot save {file} --volumes")).out
     shutil.rmtree(data)
     (vault.path / "state.json").unlink()
+    # As under Docker, the old container could not mount a directory where it has had the file.
+    await vault.type(f"delete pods -n {name} -l orchestra.dev/compose-service=app")
     await vault.type("compose start worker")
     await vault.type("compose start app")
     await until((data / "seen").exists)

@@ -113,7 +113,10 @@ async def test_the_life_of_a_project(site):
     )
     await shop.type("compose stop")
     assert await rows(shop) == []
-    assert [row["Status"] for row in await rows(shop, "-a")] == ["Stopped", "Stopped"]
+    assert [(row["ID"], row["State"]) for row in await rows(shop, "-a")] == [
+        (db["ID"], "exited"),
+        (web["ID"], "exited"),
+    ]
     assert "is not running" in (await shop.type("compose exec web id", code=1)).err
     await shop.type("compose start --wait")
     assert "Kept the volumes: " in (await shop.type("compose down")).err
@@ -301,7 +304,7 @@ async def test_ctrl_c_stops_and_a_terminal_reaches_the_container(site):
         said = (await up.stdout.read()).decode()
         assert await up.wait() == 130, said
     assert (said.count("goodbye"), said.count("hello")) == (1, 0)
-    assert [row["Status"] for row in await rows(folder, "-a")] == ["Stopped"]
+    assert [row["Status"][:10] for row in await rows(folder, "-a")] == ["Exited (0)"]
     await folder.type("compose down")
 
 

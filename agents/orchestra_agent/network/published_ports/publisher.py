@@ -19,7 +19,13 @@ from typing import Final
 
 from orchestra.aio.actor import Actor
 from orchestra.linux.rtnetlink import Rtnetlink
-from orchestra.objects.network.published_ports import host_ip_of, ports_id, publishes_ports
+from orchestra.objects.network.published_ports import (
+    asking_since_ns,
+    host_ip_of,
+    is_suspended,
+    ports_id,
+    publishes_ports,
+)
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.exposure.state import HostPort
@@ -78,7 +84,7 @@ class PortPublisher(Actor):
 
     def _service_changed(self, key: ServiceKey) -> None:
         service = self._catalog.service(key)
-        if service is not None and publishes_ports(service):
+        if service is not None and publishes_ports(service) and not is_suspended(service):
             self.services.add(key)
             self._changed.set()
         elif key in self.services:
@@ -276,9 +282,8 @@ def _key_of(service: core.Service) -> ServiceKey:
     return service.metadata.namespace, service.metadata.name
 
 
-def _age_order(service: core.Service) -> tuple[int, int, ServiceKey]:
-    created = service.metadata.creationTimestamp
-    return created.seconds, created.nanos, _key_of(service)
+def _age_order(service: core.Service) -> tuple[int, ServiceKey]:
+    return asking_since_ns(service), _key_of(service)
 
 
 def _port_of(port: core.ServicePort) -> Port:

@@ -15,7 +15,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Any
 
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import FINISHED, STOPPED, STOPPED_REASON, requested_state
 from orchestra.objects.times import ns_of
 from orchestra.pb import PARSE_ERRORS, core
 from orchestra_agent.pod_model.lifecycle.health import Health, HealthCheck
@@ -27,7 +27,9 @@ from orchestra_agent.pod_model.spec.environment import HostPort
 
 _VERSION = 2
 # Attributes of PodState that are not stored, because they are rebuilt from the pod's manifest.
-_DERIVED_ATTRIBUTES = frozenset(("plan", "init_containers", "app_containers", "ephemeral_containers"))
+_DERIVED_ATTRIBUTES = frozenset(
+    ("plan", "init_containers", "app_containers", "ephemeral_containers", "stop_timeout_ns")
+)
 # The JSON key of each attribute of PodState or ContainerState that is not stored under its own name.
 _KEY_BY_ATTRIBUTE: Mapping[str, str] = MappingProxyType({
     "failure": "failed",
@@ -51,7 +53,10 @@ _ATTRIBUTE_BY_KEY: Mapping[str, str] = MappingProxyType({
     key: attribute for attribute, key in _KEY_BY_ATTRIBUTE.items()
 })  # fmt: skip
 # Attributes of ContainerState that few containers use. They are not stored while they are None or 0.
-_OPTIONAL_ATTRIBUTES = ("health", "stop_reason", "used_restarts")
+_OPTIONAL_ATTRIBUTES = (
+    "health", "is_frozen", "pause_error", "requested_state", "sent_signal", "stop_reason", "used_restarts",
+    "wants_freeze",
+)  # fmt: skip
 # Likewise for PodState.
 _OPTIONAL_POD_ATTRIBUTES = ("predates_pod_network", "replaces_sandbox")
 # The dataclasses that a state contains, by the class name under which the values of their fields are stored.
@@ -188,6 +193,8 @@ def machine_from_status(
     state.addresses = addresses_in(pod_status)
     state.start_time_ns = ns_of(pod_status.startTime) if pod_status.HasField("startTime") else now_ns
     for container in state.containers:
+        if container.plan.has_docker_options:
+            container.requested_state = requested_state(pod, container.plan.name)
         if container.plan.name in started:
             status = started[container.plan.name]
             # Runs are numbered from 1.
@@ -196,6 +203,11 @@ def machine_from_status(
             if status.state.HasField("terminated"):
                 container.phase = Phase.DONE
                 container.termination = _read_termination(status.state.terminated, container.run)
+            elif status.state.waiting.reason == STOPPED_REASON:
+                # If the annotation is gone by now, the worker releases the container.
+                container.requested_state = STOPPED
+                container.phase = Phase.WAITING
+                container.termination = _read_termination(status.lastState.terminated, container.run)
     state.stage = Stage.CLOSED if is_finished else Stage.RUNNING
     state.failure = (pod_status.reason, pod_status.message) if is_finished and pod_status.reason else None
     # No container has survived, so this ends those marked as RUNNING above.

@@ -6,6 +6,7 @@ all. `PodMachine` decides in which order the containers of a pod start and stop.
 
 from collections.abc import Callable
 
+from orchestra.objects.pods.phases import RESTARTED_REASON, STOPPED_REASON
 from orchestra_agent.images.contract import INVALID_NAME, NEVER_PULL, PULL_ERROR
 from orchestra_agent.pod_model.lifecycle.container_probes import ContainerProbes
 from orchestra_agent.pod_model.lifecycle.container_stops import ContainerStops
@@ -53,8 +54,6 @@ from orchestra_agent.pod_model.lifecycle.states import (
 START_ERROR_CODE = 128
 # The exit code after SIGKILL: 128 + 9.
 KILLED_CODE = 137
-# The `terminated.reason` of a run that was stopped because a user has asked for a restart.
-_RESTARTED = "Restarted"
 # The delay of a retry that should begin at once.
 _IMMEDIATE_RETRY_NS = 1
 # The reason of the kubelet's Event, for each reason why an image is missing.
@@ -108,6 +107,16 @@ class ContainerMachine:
         target = self._pod.container(container.plan.target) if container.plan.target else None
         target_run = f"{target.plan.name}/{target.run}" if target is not None and target.is_running else ""
         self._output.append(StartContainer(container.plan.name, container.run, target_run))
+
+    def start_unless_held(self, container: ContainerState, now: Moment) -> None:
+        """Starts a container that is in the phase WAITING."""
+        if container.phase is not Phase.WAITING or container.is_held:
+            return
+        self.start(container, now)
+        if container.plan.has_docker_options and container.termination is not None:
+            # As after a requested restart, the status must be `waiting`, and the back-off begins again.
+            container.message = "starting"
+            container.backoff_ns = container.used_restarts = 0
 
     def _on_pulling(self, container: ContainerState, event: Pulling, now: Moment) -> None:
         container.message = event.message
@@ -251,7 +260,8 @@ class ContainerMachine:
         # container then restarts whatever its exit code.
         probe_forces_restart = container.probe_forces_restart
         restart_requested = container.restart_requested
-        is_restarted_by_user = container.stop_reason == _RESTARTED
+        is_restarted_by_user = container.stop_reason == RESTARTED_REASON
+        is_stopped_by_user = container.stop_reason == STOPPED_REASON or container.is_held
         container.start_blocked = False
         container.clear_run_state()
         if container.termination is not None:
@@ -261,6 +271,8 @@ class ContainerMachine:
         rule = container.plan.rule_for(termination.code)
         if self._pod.stage is not Stage.RUNNING:
             container.phase = Phase.DONE
+        elif is_stopped_by_user:
+            container.phase = Phase.WAITING
         elif restart_requested:
             self.start(container, now)
             if is_restarted_by_user:
@@ -352,12 +364,12 @@ class ContainerMachine:
         container.backoff_ns = 0
         container.used_restarts = 0
         if container.is_running:
-            container.stop_reason = _RESTARTED
+            container.stop_reason = RESTARTED_REASON
         if container.phase is Phase.RUNNING:
+            container.restart_requested = True
             message = f"Restarting container {container.plan.name}, as requested"
-            self._on_restart_requested(
-                container, RestartRequested(container.plan.name, container.run, message), now
-            )
+            self.stops.stop(container, now, self._pod.requested_grace_ns, message)
+            self._output.append(ReportStatus())
         elif container.is_stopping:
             container.restart_requested = True
         elif container.phase is Phase.BACKOFF or container.plan.restart_policy != "Never":

@@ -12,6 +12,7 @@ from orchestra_agent.pod_model.lifecycle.instructions import (
     RecordEvent,
     ReportStatus,
     RunHook,
+    SetFrozen,
     SetTimer,
     SignalContainer,
     StopProbes,
@@ -41,6 +42,9 @@ class ContainerStops:
         Without a grace period it sends SIGKILL at once. `message` replaces the default text of the Event.
         """
         self._record(container, "Normal", "Killing", message or f"Stopping container {container.plan.name}")
+        if container.wants_freeze:
+            container.wants_freeze = False
+            self._output.append(SetFrozen(container.plan.name, container.run, is_frozen=False))
         keeps_readiness = grace_ns > 0 and self._probes.keeps_readiness(container)
         if not keeps_readiness:
             self._output.append(StopProbes(container.plan.name, container.run))

@@ -7,6 +7,7 @@ unless their names mention the monotonic clock.
 To *open* the pod's sandbox is to create it, as CRI's RunPodSandbox does, and to set up the pod's volumes.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
@@ -181,6 +182,35 @@ class UserRequestedRestart:
 
 
 @dataclass(frozen=True, slots=True)
+class StatesRequested:
+    """The pod's annotations that stop and pause its containers may have changed."""
+
+    # The requested state of each container, by its name. "" or a missing name means that it is to run.
+    states: Mapping[str, str]
+    # The grace period of requested stops and restarts, or None for the pod's own.
+    stop_timeout_ns: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FreezerChanged:
+    """A container has been frozen or thawed, or freezing it has failed with `error`."""
+
+    container: str
+    run: int
+    is_frozen: bool
+    error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class SignalSent:
+    """A user's signal has been sent to a container. `request` is the annotation's value."""
+
+    container: str
+    run: int
+    request: str
+
+
+@dataclass(frozen=True, slots=True)
 class HealthCheckResult:
     """The result of one execution of a Docker health check."""
 
@@ -249,6 +279,8 @@ class PodDeleted:
     # Draining times out after 3 seconds plus this time. The master grants such extra time in a large cluster,
     # where it takes longer until all nodes have stopped routing to the pod.
     extra_drain_ns: int = 0
+    # Whether only the agent or its machine is shutting down, so that the pod may run here again.
+    is_shutdown: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -293,6 +325,9 @@ Event: TypeAlias = (
     | Exited
     | RestartRequested
     | UserRequestedRestart
+    | StatesRequested
+    | FreezerChanged
+    | SignalSent
     | HealthCheckResult
     | ProbeResult
     | PostStartDone

@@ -54,6 +54,15 @@ class KillContainer:
 
 
 @dataclass(frozen=True, slots=True)
+class SetFrozen:
+    """Freeze or thaw all processes of the container. The outcome is FreezerChanged."""
+
+    container: str
+    run: int
+    is_frozen: bool
+
+
+@dataclass(frozen=True, slots=True)
 class RunHook:
     """Run the preStop hook or the postStart hook. The outcome is PreStopDone or PostStartDone."""
 
@@ -138,6 +147,7 @@ Instruction: TypeAlias = (
     | StartContainer
     | SignalContainer
     | KillContainer
+    | SetFrozen
     | RunHook
     | StartProbes
     | StopProbes

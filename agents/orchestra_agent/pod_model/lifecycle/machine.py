@@ -17,6 +17,7 @@ module decides about their order and about the whole pod.
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra_agent.pod_model.lifecycle.container_machine import KILLED_CODE, ContainerMachine
@@ -24,6 +25,7 @@ from orchestra_agent.pod_model.lifecycle.events import (
     ContainersAdded,
     DeadlineChanged,
     Event,
+    FreezerChanged,
     Moment,
     PodDeleted,
     PodFailed,
@@ -32,6 +34,8 @@ from orchestra_agent.pod_model.lifecycle.events import (
     SandboxDiscarded,
     SandboxFailed,
     SandboxOpened,
+    SignalSent,
+    StatesRequested,
     Timer,
     TimerFired,
 )
@@ -51,6 +55,9 @@ from orchestra_agent.pod_model.lifecycle.plans import PodPlan
 from orchestra_agent.pod_model.lifecycle.states import ContainerState, Phase, PodState, Stage, Termination
 from orchestra_agent.pod_model.lifecycle.unknown_exits import SPAWNER_LOST, UnknownExit
 
+if TYPE_CHECKING:
+    from orchestra_agent.pod_model.lifecycle.container_requests import ContainerRequests
+
 # The longest time that a deleted pod waits for the confirmation that it is drained.
 DRAIN_WAIT_NS = 3 * NS_PER_SECOND
 _DEADLINE_EXCEEDED = "DeadlineExceeded"
@@ -64,6 +71,12 @@ class PodMachine:
         self.state = PodState(plan)
         self._output: list[Instruction] = []
         self._containers = ContainerMachine(self.state, self._output)
+        # Only containers with Docker options obey requests.
+        self._requests: ContainerRequests | None = None
+        if any(container.plan.has_docker_options for container in self.state.containers):
+            from orchestra_agent.pod_model.lifecycle import container_requests
+
+            self._requests = container_requests.ContainerRequests(self.state, self._output, self._containers)
 
     def begin(self, now: Moment) -> list[Instruction]:
         """Starts the pod. If it was started before, its deadline still counts from that first start."""
@@ -80,7 +93,11 @@ class PodMachine:
 
     def resume(self, now: Moment) -> list[Instruction]:
         """Continues from a saved state, as after the agent's restart. Restarts timers, probes, hooks."""
+        if self._requests is not None:
+            self._requests.resume()
         for container in self.state.containers:
+            if container.wants_freeze or (container.is_frozen and container.phase is Phase.RUNNING):
+                continue
             if container.phase is Phase.RUNNING and container.post_start_done:
                 self._containers.probes.start(container, now)
             elif container.phase is Phase.RUNNING:
@@ -121,6 +138,7 @@ class PodMachine:
         """
         pod = self.state
         pod.replaces_sandbox = False
+        held = [each for each in pod.app_containers if each.is_held and each.phase is not Phase.DONE]
         for container in pod.containers:
             if container.is_active:
                 container.last_termination = container.termination or container.last_termination
@@ -145,7 +163,8 @@ class PodMachine:
             to_restart = [
                 container
                 for container in pod.app_containers
-                if container.plan.restarts_after(
+                if container in held
+                or container.plan.restarts_after(
                     KILLED_CODE if container.termination is None else container.termination.code
                 )
             ]
@@ -165,7 +184,9 @@ class PodMachine:
     def step(self, event: Event, now: Moment) -> list[Instruction]:
         """Applies an event to the state, and returns the instructions that follow from it."""
         name = getattr(event, "container", "")
-        if name:
+        if isinstance(event, (FreezerChanged, SignalSent)):
+            self._on_request_carried_out(event, now)
+        elif name:
             container = self.state.container(name)
             run = getattr(event, "run", 0)
             if (
@@ -193,6 +214,23 @@ class PodMachine:
     def _set_pod_timer(self, timer: Timer, after_ns: int) -> None:
         """Sets a timer that belongs to the whole pod, and to no container."""
         self._output.append(SetTimer(timer, container="", run=0, after_ns=after_ns))
+
+    # -- requests of users ---------------------------------------------------------------------------
+
+    def _on_states_requested(self, event: StatesRequested, now: Moment) -> None:
+        if self._requests is not None:
+            self._requests.update(event, now)
+        if self.state.stage is Stage.RUNNING:
+            self._advance(now)
+
+    def _on_request_carried_out(self, event: FreezerChanged | SignalSent, now: Moment) -> None:
+        container = self.state.container(event.container)
+        assert container is not None
+        if isinstance(event, SignalSent):
+            container.sent_signal = event.request
+            self._output.append(ReportStatus())
+        elif container.run == event.run and self._requests is not None:
+            self._requests.freezer_changed(container, event, now)
 
     # -- start of the pod ----------------------------------------------------------------------------
 
@@ -229,25 +267,25 @@ class PodMachine:
         elif self.state.stage is Stage.RESTARTING:
             self._finish_restart(now)
         elif self.state.stage is Stage.RUNNING:
+            if self._requests is not None:
+                self._requests.enforce(now)
             self._start_next(now)
 
     def _start_next(self, now: Moment) -> None:
         """Starts ephemeral containers at once, init containers one by one, and then the app containers."""
         pod = self.state
-        start = self._containers.start
+        start = self._containers.start_unless_held
         for container in pod.ephemeral_containers:
-            if container.phase is Phase.WAITING:
-                start(container, now)
+            start(container, now)
         for container in pod.init_containers:
-            if container.phase is Phase.WAITING:
+            if not pod.is_held:
                 start(container, now)
             if not container.is_init_complete:
                 if pod.init_failed:
                     self._stop_all(now, pod.grace_ns)
                 return
         for container in pod.app_containers:
-            if container.phase is Phase.WAITING:
-                start(container, now)
+            start(container, now)
         if pod.is_complete:
             self._stop_all(now, pod.grace_ns)
 
@@ -431,6 +469,7 @@ _TRANSITIONS: dict[object, Callable[..., None]] = {
     SandboxDiscarded: PodMachine._on_sandbox_discarded,
     SandboxClosed: PodMachine._on_sandbox_closed,
     ContainersAdded: PodMachine._on_containers_added,
+    StatesRequested: PodMachine._on_states_requested,
     PodDeleted: PodMachine._on_deleted,
     DeadlineChanged: PodMachine._on_deadline_changed,
     PodFailed: PodMachine._fail,

@@ -15,6 +15,7 @@ from enum import Enum
 from typing import TypeAlias
 
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.objects.pods.phases import NO_RESTART, STOPPED
 from orchestra_agent.pod_model.lifecycle.events import CONFIG_ERROR
 from orchestra_agent.pod_model.lifecycle.health import Health, initial_health
 from orchestra_agent.pod_model.lifecycle.plans import ContainerPlan, PodPlan, ProbeType
@@ -35,7 +36,7 @@ class Stage(Enum):
 class Phase(Enum):
     """The phase of a container."""
 
-    WAITING = "waiting"  # it waits for the sandbox, or for earlier containers
+    WAITING = "waiting"  # it waits for the sandbox or for earlier containers, or a user has stopped it
     STARTING = "starting"  # its image is being pulled, or its process is being created
     RUNNING = "running"
     PRE_STOP = "hooked"  # its preStop hook is running
@@ -77,8 +78,10 @@ class ContainerState:
         "image_ids",
         "image_signal",
         "initialized",
+        "is_frozen",
         "last_termination",
         "message",
+        "pause_error",
         "phase",
         "plan",
         "post_start_done",
@@ -87,10 +90,12 @@ class ContainerState:
         "pull_backoff_ns",
         "ready",
         "reason",
+        "requested_state",
         "restart_requested",
         "retry_at_ns",
         "run",
         "run_began_ns",
+        "sent_signal",
         "start_blocked",
         "started_ns",
         "startup_passed",
@@ -98,6 +103,7 @@ class ContainerState:
         "termination",
         "used_restarts",
         "user",
+        "wants_freeze",
     )
 
     def __init__(self, plan: ContainerPlan) -> None:
@@ -153,6 +159,15 @@ class ContainerState:
         self.restart_requested = False
         # While it is being stopped at a user's request: the `terminated.reason` to report. Otherwise None.
         self.stop_reason: str | None = None
+        # The state that the pod's annotation requests for the container, or "" if it is to run.
+        self.requested_state = ""
+        # Whether the last SetFrozen of this run was to freeze it, and whether it is known to be frozen.
+        self.wants_freeze = False
+        self.is_frozen = False
+        # Why the requested pause has failed, or "".
+        self.pause_error = ""
+        # The last request for a signal that was carried out, or "".
+        self.sent_signal = ""
         # With Docker options, the state of the newest run's health check. It is None until a run begins, and
         # for a run that an agent of an earlier release has started.
         self.health: Health | None = None
@@ -168,6 +183,8 @@ class ContainerState:
         self.probe_forces_restart = False
         self.restart_requested = False
         self.stop_reason = None
+        self.wants_freeze = self.is_frozen = False
+        self.pause_error = ""
         self.ready = False
         self.startup_passed = False
         if self.health is not None:
@@ -177,6 +194,11 @@ class ContainerState:
     def stop_signal(self) -> int:
         """The signal that asks the container to terminate."""
         return self.image_signal or self.plan.stop_signal
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a user's request keeps the container from starting."""
+        return self.requested_state in (STOPPED, NO_RESTART)
 
     @property
     def is_active(self) -> bool:
@@ -230,6 +252,8 @@ class PodState:
         self.deleted = False
         # The termination grace period: the manifest's, or that of the deletion once the pod is deleted.
         self.grace_ns = plan.grace_ns
+        # The grace period that an annotation sets for requested stops and restarts, or None.
+        self.stop_timeout_ns: int | None = None
         # When the grace period ends, once the pod is stopping.
         self.grace_ends_ns = 0
         # (reason, message) if the pod as a whole has failed, for example because it was evicted.
@@ -268,6 +292,17 @@ class PodState:
 
     def container(self, name: str) -> ContainerState | None:
         return next((container for container in self.containers if container.plan.name == name), None)
+
+    @property
+    def requested_grace_ns(self) -> int:
+        """The grace period of the stops and restarts that a user requests."""
+        return self.plan.grace_ns if self.stop_timeout_ns is None else self.stop_timeout_ns
+
+    @property
+    def is_held(self) -> bool:
+        """Whether all app containers and sidecars are held, so that no init container needs to run."""
+        containers = (*self.app_containers, *self.init_containers)
+        return all(each.is_held or each.plan.is_regular_init for each in containers)
 
     @property
     def init_failed(self) -> bool:

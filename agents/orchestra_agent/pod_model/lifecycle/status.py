@@ -7,7 +7,14 @@ of one container, not the pod's phase.
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import (
+    ACTIVE_REASON,
+    FINISHED,
+    PAUSE_FAILED_REASON,
+    PAUSED_REASON,
+    STATE_PREFIX,
+    STOPPED_REASON,
+)
 from orchestra.objects.pods.qos import qos_class
 from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, STARTING, is_agent_condition
 from orchestra.objects.times import time_from_ns
@@ -56,7 +63,7 @@ def is_preparing(state: PodState) -> bool:
         phase_of(state) == "Pending"
         and state.stage in (Stage.OPENING, Stage.RUNNING)
         and not state.sandbox_error
-        and not any(container.termination or container.start_blocked for container in state.containers)
+        and not any(each.termination or each.start_blocked or each.is_held for each in state.containers)
     )
 
 
@@ -102,13 +109,13 @@ def _add_container_statuses(
         container.ephemeralContainerCommon.name: container.ephemeralContainerCommon
         for container in spec.ephemeralContainers
     }
-    for states, statuses in (
+    for containers, statuses in (
         (state.init_containers, status.initContainerStatuses),
         # The kubelet sorts app and ephemeral containers by name, and keeps init containers in their order.
         (_sorted_by_name(state.app_containers), status.containerStatuses),
         (_sorted_by_name(state.ephemeral_containers), status.ephemeralContainerStatuses),
     ):
-        for container in states:
+        for container in containers:
             statuses.append(
                 _container_status(state, container, specs[container.plan.name], facts, pod.metadata.uid)
             )
@@ -186,6 +193,8 @@ def _container_status(
 
 def waiting_reason(state: PodState, container: ContainerState) -> str:
     """Returns the `state.waiting.reason` of a container that is waiting."""
+    if container.is_held and container.phase is Phase.WAITING:
+        return STOPPED_REASON
     if container.start_blocked and container.phase in (Phase.BACKOFF, Phase.STARTING):
         return container.reason
     if container.phase is Phase.BACKOFF:
@@ -322,6 +331,10 @@ def _add_conditions(
         elif not container.is_running:
             # A running container without `health` was started by an agent that ignored its Docker options.
             add_condition(health_type, False, STARTING)
+        reason, message = _answer_to_requests(container)
+        add_condition(STATE_PREFIX + container.plan.name, True, reason)
+        if message:
+            status.conditions[-1].message = message
     if state.failure is not None and is_eviction(*state.failure):
         add_condition("DisruptionTarget", True, "TerminationByKubelet")
         status.conditions[-1].message = state.failure[1]
@@ -339,6 +352,15 @@ def _add_conditions(
             status.conditions[-1].observedGeneration = state.resize_generation
     for condition in other_conditions.values():
         status.conditions.add().CopyFrom(condition)
+
+
+def _answer_to_requests(container: ContainerState) -> tuple[str, str]:
+    """Returns the reason and the message of a container's state condition."""
+    if container.pause_error:
+        return PAUSE_FAILED_REASON, container.pause_error
+    if container.is_held and container.phase is Phase.WAITING:
+        return STOPPED_REASON, container.sent_signal
+    return PAUSED_REASON if container.is_frozen else ACTIVE_REASON, container.sent_signal
 
 
 def _unmet_gate(gate: core.PodReadinessGate, conditions: Mapping[str, core.PodCondition]) -> str:

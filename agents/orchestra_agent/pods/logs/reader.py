@@ -53,6 +53,8 @@ class LogQuery:
     at: LogPosition | None = None
     # Whether the result has whole records, in place of their text.
     as_records: bool = False
+    # The logs of earlier runs, the oldest first, which are read as if they were this log's beginning.
+    earlier: tuple[Path, ...] = ()
 
 
 class _Reader:
@@ -74,7 +76,12 @@ class _Reader:
         # ends even if the container prints faster than the client reads.
         self._end_offset = end_of_records(self._files[-1])
         try:
+            for earlier in reversed(query.earlier):
+                self._files[:0] = open_files(earlier)
             self._seek(query)
+        except LogFailure:
+            self.close()
+            raise
         except OSError as error:
             self.close()
             raise LogFailure(f"the log cannot be read: {error.strerror}") from error

@@ -16,6 +16,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
 from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS, DOCKER_SOCKET
+from orchestra.objects.pods.phases import PREDECESSORS
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.node import user_ids as ids
@@ -109,6 +110,10 @@ class PodSandbox:
         runtime = self._context.runtime
         # The directories are created here, not in the constructor, so that a failure is retried.
         await in_daemon_thread(partial(self._directory.make, self.pod, logs_in=settings.node_log_dir))
+        if PREDECESSORS in self.pod.metadata.annotations:
+            from orchestra_agent.pods.sandboxes.predecessors import take_over
+
+            await take_over(self.pod, self._directory, self._context.finished_pod)
         # `populate`, at the end, writes the volumes' files, which has to wait until the sandbox has mounted
         # the tmpfs volumes.
         if not await self._volumes.prepare(self._volume_failed):

@@ -135,6 +135,8 @@ async def run_command(call: StreamCall, request: streams.StreamRequest, worker: 
     """Returns once the command has ended and its exit code is sent. Raises: OrchestraError."""
     options = request.exec
     name = running_container_name(worker, request.container)
+    if any(each.wants_freeze and each.plan.name == request.container for each in worker.state.containers):
+        raise OrchestraError(f'container "{request.container}" of pod {worker.title} is paused')
     wanted_streams = CommandStreams(options.stdin, options.tty, options.size.rows, options.size.columns)
     settings = command_settings(options, worker.pod, worker.runner.manifest_of(request.container))
     runtime = worker.context.runtime

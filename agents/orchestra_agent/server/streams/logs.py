@@ -7,6 +7,7 @@ connection has broken.
 import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+from dataclasses import replace
 from pathlib import Path
 
 from orchestra.aio.rpc.contract import Call
@@ -154,6 +155,8 @@ async def log_chunks(worker: PodWorker, options: api.LogOptions) -> AsyncGenerat
         return state.run != wanted or not state.is_active
 
     query = query_of(options, time.time_ns(), tty=worker.runner.manifest_of(name).tty)
+    if options.all_runs:
+        query = replace(query, earlier=tuple(worker.directory.earlier_logs(name, wanted)))
     async with aclosing(read_log_with_positions(worker.directory.log(name, wanted), query, ended)) as pieces:
         async for data, position in pieces:
             yield api.LogChunk(

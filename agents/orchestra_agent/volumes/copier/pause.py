@@ -146,7 +146,9 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
     # The lock file lists the containers that a killed helper may have left frozen.
     freezer.thaw(Path(lock).read_text().splitlines())
     freezer_file_by_pid = {int(pid): freezer.freezer_file_of(int(pid)) for pid in pids}
-    freezer_files = list(filter(None, freezer_file_by_pid.values()))
+    all_freezer_files = list(filter(None, freezer_file_by_pid.values()))
+    # A container that a user has paused stays so.
+    freezer_files = [each for each in all_freezer_files if not freezer.is_frozen(each)]
     # The tags of the containers that have no writable freezer file, for which `freezer_file_of` returns "".
     tags = {tag for pid, tag in process_tags.tagged_processes() if freezer_file_by_pid.get(pid) == ""}
     # Errors are ignored, because it must be possible to copy a volume off a full disk.
@@ -161,7 +163,7 @@ def _main(lock: str, seconds: str, *pids: str) -> int:
                     os.write(1, b"paused\n")
                     if not select.select([0], [], [], float(seconds))[0]:
                         return 1
-                    return 0 if all(map(freezer.is_frozen, freezer_files)) else 2
+                    return 0 if all(map(freezer.is_frozen, all_freezer_files)) else 2
             time.sleep(0.02)
         return 1
     finally:

@@ -80,6 +80,10 @@ class PlanStep(TypedDict):
     # Only for "start", which updates a workload that `orchestra compose stop` has stopped: the merge patch to
     # send after applying the object.
     patch: NotRequired[dict[str, object]]
+    # For a workload with stopped containers: the merge patches to send to it before applying it, and to its
+    # pods and Services afterwards. Each has `object`, with the kind and the name, and `patch`.
+    patches_before: NotRequired[list[dict[str, object]]]
+    patches_after: NotRequired[list[dict[str, object]]]
 
 
 class Plan(TypedDict):

@@ -10,12 +10,13 @@ import os
 import pickle
 import secrets
 import sys
-from collections.abc import Iterable, Mapping
+import time
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from orchestra.api.rest.compose.messages import ClusterFacts, Plan, PlanNote, PlanRequest, PlanStep, Query
-from orchestra.compose import conversion
+from orchestra.compose import conversion, requests
 from orchestra.compose.conversion import Level
 from orchestra.compose.conversion.context import object_key
 from orchestra.compose.conversion.data.pinning import pin_images
@@ -127,6 +128,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     remaining = {object_key(obj): obj for obj in existing if object_key(obj) not in deleted}
     result["delete_before"] = [_deletion(obj) for obj in update.delete_before]
     result["apply"] = [_application(obj, remaining.get(object_key(obj))) for obj in converted.objects]
+    _add_starts(result["apply"], converted.objects, existing)
     result["delete_after"] = [_deletion(obj) for obj in update.delete_after]
     _report_unknown_images(result, project, converted, request, existing, references)
     return result
@@ -209,11 +211,33 @@ def _notes(level: Level, problems: Iterable[Problem]) -> list[PlanNote]:
 
 
 def _deletion(obj: ApiObject) -> PlanStep:
+    return PlanStep(verb="delete", object=_identity(obj))
+
+
+def _identity(obj: ApiObject) -> dict[str, object]:
     kind = kind_of(obj)
     metadata = {"namespace": obj.metadata.namespace, "name": obj.metadata.name, "uid": obj.metadata.uid}
-    return PlanStep(
-        verb="delete", object={"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
-    )
+    return {"apiVersion": kind.api_version, "kind": kind.kind, "metadata": metadata}
+
+
+def _add_starts(
+    steps: Sequence[PlanStep], objects: Sequence[ApiObject], existing: Sequence[ApiObject]
+) -> None:
+    """Adds the patches that start stopped containers to the steps of their workloads."""
+    stored = {object_key(obj): obj for obj in existing}
+    awaited = {obj.metadata.name for obj in objects if template_of(obj) is not None}
+    for obj, step in zip(objects, steps, strict=True):
+        if template_of(obj) is None:
+            continue
+        old = stored.get(object_key(obj), obj)
+        before = requests.release_patches(old, requests.stopped_containers(old))
+        after = requests.start_patches(
+            obj, requests.container_names(obj, ()), existing, awaited, time.time_ns()
+        )
+        if before or after:
+            step["verb"] = "start" if step["verb"] == "unchanged" else step["verb"]
+            step["patches_before"] = [{"object": _identity(each.obj), "patch": each.body} for each in before]
+            step["patches_after"] = [{"object": _identity(each.obj), "patch": each.body} for each in after]
 
 
 def _application(obj: ApiObject, stored: ApiObject | None) -> PlanStep:

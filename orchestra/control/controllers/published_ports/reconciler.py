@@ -27,7 +27,7 @@ from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.exposure.verdicts import ObjectExposure, Verdict, decide
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
-from orchestra.objects.network.published_ports import ports_condition, ports_id, publishes_ports
+from orchestra.objects.network.published_ports import is_suspended, ports_condition, ports_id, publishes_ports
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
@@ -159,6 +159,13 @@ class PublishedPortsReconciler:
             return DONE
         nodes = list(self._observe(key, service))
         cooldown_ns = cooldown_ns_for(len(nodes))
+        if is_suspended(service):
+            # The status stays until every node has closed the ports.
+            if service.status.conditions and all(node.outcome is None for node in nodes):
+                wanted = core.Service(metadata=service.metadata, status=core.ServiceStatus())
+                await self._writes.update(key, wanted, subresource="status")
+            self._waits_until_ns.pop(key, None)
+            return ReconcileResult(cooldown_ns=cooldown_ns)
         if has_to_wait(nodes):
             now_ns = self._clock.monotonic_ns()
             until_ns = self._waits_until_ns.setdefault(key, now_ns + _REPORT_WAIT_NS)

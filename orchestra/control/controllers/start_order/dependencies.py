@@ -10,6 +10,9 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
+from orchestra.objects.pods.lifecycle.requests import is_stop_requested
+from orchestra.objects.pods.lifecycle.states import is_starting_on_request, is_stopped, last_exit_of
+from orchestra.objects.pods.phases import STOPPED_REASON
 from orchestra.objects.pods.readiness import HEALTH_CONDITION_PREFIX, UNHEALTHY
 from orchestra.objects.pods.start_order import COMPLETED, HEALTHY, STARTED
 from orchestra.objects.workloads import jobs
@@ -115,6 +118,10 @@ def _pod_obstacles(pods: Sequence[core.Pod], condition: str) -> list[Obstacle]:
 
 
 def _pod_obstacle(pod: core.Pod, condition: str) -> Obstacle | None:
+    if _is_stopped_or_starting_again(pod):
+        # This is no failure if the containers are queued, or start at this moment.
+        is_left = is_stop_requested(pod)
+        return Obstacle(f"pod {pod.metadata.name} {'is stopped' if is_left else _NOT_YET[STARTED]}", is_left)
     if condition == STARTED:
         is_met = _has_started(pod)
     elif condition == HEALTHY:
@@ -131,29 +138,33 @@ def _pod_obstacle(pod: core.Pod, condition: str) -> Obstacle | None:
     return Obstacle(f"{name} {_NOT_YET[condition] if pod.spec.nodeName else 'has no node'}")
 
 
+def _is_stopped_or_starting_again(pod: core.Pod) -> bool:
+    """Whether a pod's last exits say nothing about it, because a user has stopped it."""
+    statuses = pod.status.containerStatuses
+    return is_stopped(pod) or any(is_starting_on_request(pod, each) for each in statuses)
+
+
 def _has_started(pod: core.Pod) -> bool:
-    """Whether each of the pod's containers runs or has run."""
+    """Whether each of the pod's containers runs or has run, except those that a user has stopped."""
     statuses = pod.status.containerStatuses
     return bool(statuses) and all(
-        each.state.HasField("running") or _last_exit(each) is not None for each in statuses
+        each.state.HasField("running")
+        or last_exit_of(each) is not None
+        or each.state.waiting.reason == STOPPED_REASON
+        for each in statuses
     )
 
 
 def _has_completed(pod: core.Pod) -> bool:
     """Whether the last run of each container ended with status 0, even if it has been restarted since."""
-    exits = [_last_exit(each) for each in pod.status.containerStatuses]
+    exits = [last_exit_of(each) for each in pod.status.containerStatuses]
     return bool(exits) and all(each is not None and each.exitCode == 0 for each in exits)
-
-
-def _last_exit(status: core.ContainerStatus) -> core.ContainerStateTerminated | None:
-    states = (status.state, status.lastState)
-    return next((state.terminated for state in states if state.HasField("terminated")), None)
 
 
 def _failure_of(pod: core.Pod) -> str:
     """Describes what is wrong with a pod, as the end of a sentence. Returns "" if it only needs time."""
     for status in (*pod.status.initContainerStatuses, *pod.status.containerStatuses):
-        last_exit = _last_exit(status)
+        last_exit = last_exit_of(status)
         if last_exit is not None and last_exit.exitCode and not status.state.HasField("running"):
             return f"has exited with status {last_exit.exitCode}"
         if status.state.waiting.reason not in _STARTING_REASONS:

@@ -1,10 +1,10 @@
-"""Tracks the pods that wait at the start order gate, also before their controller exists."""
+"""Tracks the pods that wait for their turn to start, also before their controller exists."""
 
 import asyncio
 
-from orchestra.objects.pods.start_order import has_start_order_gate
+from orchestra.objects.pods.start_order import waits_for_start_order
 from orchestra.pb import core
-from orchestra.store.change_detection import SPEC
+from orchestra.store.change_detection import METADATA, SPEC
 from orchestra.store.informer import Informer
 
 
@@ -13,10 +13,10 @@ class GatedPods:
         # Their names, by namespace. No set is empty.
         self.names: dict[str, set[str]] = {}
         self.first_seen = asyncio.Event()
-        pods.subscribe(self._pod_changed, parts=SPEC)
+        pods.subscribe(self._pod_changed, parts=METADATA | SPEC)
 
     def _pod_changed(self, old: core.Pod | None, new: core.Pod | None) -> None:
-        if new is not None and has_start_order_gate(new):
+        if new is not None and waits_for_start_order(new):
             self.names.setdefault(new.metadata.namespace, set()).add(new.metadata.name)
             self.first_seen.set()
         elif self.names and old is not None and old.metadata.namespace in self.names:

@@ -1,7 +1,7 @@
 """Decides which pods of a namespace may pass the start order gate.
 
-A pod is *released* when its gate is removed. Its *peers* are the pods of its namespace with the same
-SERVICE_LABEL. The function `plan` is pure.
+A pod is *released* when its gate is removed, and its queued containers are started. Its *peers* are the pods
+of its namespace with the same SERVICE_LABEL. The function `plan` is pure.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -13,6 +13,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.control.controllers.start_order.dependencies import Obstacle, WorkloadObserved, obstacle_of
+from orchestra.objects.pods.lifecycle.requests import is_stop_requested
 from orchestra.objects.pods.start_order import (
     COMPLETED,
     CONFIG_HASH_LABEL,
@@ -38,7 +39,7 @@ _GOALS: Final = {STARTED: "start", HEALTHY: "become healthy", COMPLETED: "comple
 class NamespaceObserved:
     """The inputs of a plan."""
 
-    # The pods that have the gate.
+    # The pods that have the gate, or containers that are queued for a start.
     gated: Sequence[core.Pod]
     # Returns a workload of the namespace by its kind and name, or None if it does not exist.
     workload: Callable[[str, str], WorkloadObserved | None]
@@ -103,8 +104,9 @@ def plan(observed: NamespaceObserved, wall_ns: int) -> StartPlan:
         if is_deleting(pod) or is_finished(pod):
             continue
         service = pod.metadata.labels.get(SERVICE_LABEL, "")
-        wait = _wait_for_dependencies(pod, obstacle, wall_ns)
-        if wait is None and service and is_exclusive(pod):
+        # A pod whose containers stay stopped waits for its dependencies when they are queued for a start.
+        wait = None if is_stop_requested(pod) else _wait_for_dependencies(pod, obstacle, wall_ns)
+        if wait is None and service and is_exclusive(pod) and has_start_order_gate(pod):
             wait = _wait_for_peers(pod, running_peers(service))
         if wait is not None:
             result.wait.append(wait)

@@ -39,6 +39,8 @@ from orchestra.control.controllers.workloads.plans.daemon_sets import node_of
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.lifecycle import requests
+from orchestra.objects.pods.phases import START_QUEUED, STATE_PREFIX
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import SERVICE_LABEL, START_ORDER_GATE, has_start_order_gate
 from orchestra.objects.selectors import selector_from_map
@@ -156,7 +158,11 @@ class StartOrderReconciler:
         released.spec.schedulingGates.extend(
             gate for gate in pod.spec.schedulingGates if gate.name != START_ORDER_GATE
         )
-        if is_exclusive(pod):
+        annotations = released.metadata.annotations
+        for container in requests.listed_containers(annotations, START_QUEUED):
+            annotations.pop(STATE_PREFIX + container, None)
+        annotations.pop(START_QUEUED, None)
+        if is_exclusive(pod) and has_start_order_gate(pod):
             claims = self._claims.uses(pod)
             if any(each.HasField("hostPath") for each in written_volumes(pod)):
                 claims.append(ClaimUse(Storage.LOCAL))
@@ -176,7 +182,7 @@ class StartOrderReconciler:
 
         pod = wait.pod
         scheduled = condition(pod, "PodScheduled")
-        if scheduled is None or scheduled.message == wait.message:
+        if scheduled is None or scheduled.message == wait.message or not has_start_order_gate(pod):
             return
         write = self._writes.mutate(pod.metadata.namespace, pod, change, subresource="status")
         if await unless_gone(write) is None:

@@ -4,7 +4,12 @@ from collections.abc import Iterator
 
 from orchestra.control.insight.route_checks.observations import Cause, Observation
 from orchestra.objects.kinds import SERVICE_CIDR
-from orchestra.objects.network.published_ports import PENDING_ADVICE, ports_condition, publishes_ports
+from orchestra.objects.network.published_ports import (
+    PENDING_ADVICE,
+    is_suspended,
+    ports_condition,
+    publishes_ports,
+)
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -16,7 +21,7 @@ def check_load_balancer(service: core.Service, informers: Informers) -> Iterator
     spec = service.spec
     if publishes_ports(service):
         condition = ports_condition(service)
-        if condition is not None and condition.status != "True":
+        if condition is not None and condition.status != "True" and not is_suspended(service):
             is_taken = condition.reason == "PortUnavailable"
             yield Observation(
                 pb.BAD if condition.status == "False" else pb.BUSY,

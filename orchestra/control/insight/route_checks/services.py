@@ -26,6 +26,7 @@ from orchestra.control.insight.sources import InsightSources
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.objects import kinds
 from orchestra.objects.network.dns_service import is_served_by_nodes
+from orchestra.objects.pods.lifecycle.states import is_idle_on_request
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
@@ -309,6 +310,9 @@ class ServiceChecks:
             is_recent = self._now_ns < since_ns + GRACE_NS
             text = "None of its pods is ready yet, so it cannot answer."
             return Observation(pb.BUSY, text, permissions, is_minor=is_recent, cause=Cause.UNREADY_PODS)
+        if any(is_idle_on_request(pod) for pod, _ in pods):
+            text = "Its containers are stopped or paused, so it cannot answer."
+            return Observation(pb.IDLE, text, permissions, cause=Cause.SCALED_TO_ZERO)
         if workloads := await self._workloads.selected_by(service):
             return explain_no_pods(workloads)
         mistake = None if states else await self._workloads.wrong_selector(service)

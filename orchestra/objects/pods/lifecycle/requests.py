@@ -1,40 +1,25 @@
 """The annotations with which a user stops, pauses and signals the containers of a running pod.
 
-They apply to containers with Docker options. See docs/reference/docker-options.md.
+They apply to containers with Docker options. `phases.py` has those that every agent needs to know.
+See docs/reference/docker-options.md.
 """
 
 import re
 from collections.abc import Mapping
 from typing import Final
 
+from orchestra.objects.pods.phases import START_QUEUED, STOPPED, requested_state
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.pb import core
 
-# On a pod, followed by a container's name: one of the next three values. Without it, the container runs.
-# The agent reports what it has done in a condition whose type is the same text.
-STATE_PREFIX: Final = "state.orchestra.dev/"
-STOPPED: Final = "stopped"
-PAUSED: Final = "paused"
-# The container keeps running, but is stopped once it exits.
-NO_RESTART: Final = "no-restart"
-STATES: Final = (STOPPED, PAUSED, NO_RESTART)
 # On a pod, followed by a container's name: a signal such as SIGHUP, and optionally a space and any text. Each
 # new value sends the signal once.
 SIGNAL_PREFIX: Final = "signal.orchestra.dev/"
 # On a pod: the grace period in seconds for the stops and restarts that annotations request.
 STOP_TIMEOUT: Final = "orchestra.dev/stop-timeout"
-# On a pod: stopped containers, separated by commas. The controller `start-order` starts them, and removes
-# this annotation, once the pod's dependencies are met.
-START_QUEUED: Final = "orchestra.dev/start-queued"
 # On a workload: the containers that are stopped in each pod that it creates, separated by commas. It is
 # emptied instead of removed, because a ReplicaSet keeps an annotation that its Deployment has lost.
 STOPPED_CONTAINERS: Final = "orchestra.dev/stopped-containers"
-
-
-def requested_state(pod: core.Pod, container: str) -> str:
-    """Returns one of STATES, or "" if the container is to run."""
-    state = pod.metadata.annotations.get(STATE_PREFIX + container, "")
-    return state if state in STATES else ""
 
 
 def listed_containers(annotations: Mapping[str, str], key: str) -> list[str]:

@@ -4,25 +4,21 @@ A stopped container is *waiting* with the reason STOPPED_REASON, and has its exi
 reported as terminated, because under the restart policy Never such a container may not run again.
 """
 
-from typing import Final, Literal
+from typing import Literal
 
-from orchestra.objects.pods.lifecycle.requests import STATE_PREFIX, STOPPED, requested_state
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.phases import (
+    FINISHED,
+    PAUSED_REASON,
+    RESTARTED_REASON,
+    STATE_PREFIX,
+    STOPPED,
+    STOPPED_REASON,
+    requested_state,
+)
 from orchestra.pb import core
 
 State = Literal["created", "running", "paused", "restarting", "removing", "exited"]
-
-# The reasons of a container's state condition. The first is also the reason for which a stopped container
-# waits, and the reason of a run that a stop has ended.
-STOPPED_REASON: Final = "Stopped"
-PAUSED_REASON: Final = "Paused"
-# The condition's message has the cause.
-PAUSE_FAILED_REASON: Final = "PauseFailed"
-# The container is neither stopped nor paused. The condition's message is the last signal request that the
-# agent has carried out.
-ACTIVE_REASON: Final = "Active"
-# The reason of a run that a requested restart has ended.
-RESTARTED_REASON: Final = "Restarted"
 
 
 def status_of(pod: core.Pod, container: str) -> core.ContainerStatus:
@@ -38,7 +34,7 @@ def last_exit_of(status: core.ContainerStatus) -> core.ContainerStateTerminated 
 
 
 def state_condition(pod: core.Pod, container: str) -> core.PodCondition | None:
-    """Returns the condition that answers a container's requests.
+    """Returns the condition that answers a container's requests. Its message is the last signal request.
 
     If a container with Docker options has a status and no such condition, its agent ignores the requests.
     """
@@ -78,9 +74,21 @@ def is_starting_on_request(pod: core.Pod, status: core.ContainerStatus) -> bool:
     return bool(waiting) and status.lastState.terminated.reason in (STOPPED_REASON, RESTARTED_REASON)
 
 
+def is_idle_on_request(pod: core.Pod) -> bool:
+    """Whether a pod is not ready only because a user has stopped or paused containers."""
+    if DOCKER_OPTIONS not in pod.metadata.annotations:
+        return False
+    unready = [each for each in pod.spec.containers if not status_of(pod, each.name).ready]
+    sidecars = [each for each in pod.spec.initContainers if each.restartPolicy == "Always"]
+    unready += [each for each in sidecars if not status_of(pod, each.name).ready]
+    return bool(unready) and all(requested_state(pod, each.name) for each in unready)
+
+
 def is_stopped(pod: core.Pod) -> bool:
     """Whether the node has stopped a pod's containers on request, and none of the others is left running."""
-    statuses = pod.status.containerStatuses[:]
+    if DOCKER_OPTIONS not in pod.metadata.annotations:
+        return False
+    statuses = pod.status.containerStatuses
     if not any(each.state.waiting.reason == STOPPED_REASON for each in statuses):
         return False
     return all(

@@ -62,9 +62,9 @@ def test_everything_after_the_service_is_the_command(words):
     [
         ("compose up --watch", "up -d --build"),
         ("compose run -p 80:80 web", "port-forward"),
-        ("compose down --rmi=all", "image prune"),
+        ("compose up --watch=true", "up -d --build"),
         ("compose --parallel 2 pull", "leave it out"),
-        ("compose -f a kill web", "compose stop"),
+        ("compose -f a top web", "compose exec"),
         ("compose log", 'did you mean "logs"'),
     ],
 )

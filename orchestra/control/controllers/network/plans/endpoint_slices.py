@@ -21,6 +21,7 @@ from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects import intstr
 from orchestra.objects.components import COMPONENTS_NAMESPACE
+from orchestra.objects.pods.lifecycle.states import is_stopped
 from orchestra.objects.pods.network import long_running_containers
 from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.workloads.scale_to_zero import WAKES
@@ -145,7 +146,7 @@ def _endpoint_inputs(pod: core.Pod) -> tuple[object, ...]:
         pod.spec.nodeName,
         is_ready(pod),
         is_deleting(pod),
-        is_finished(pod),
+        is_finished(pod) or is_stopped(pod),
         pod.status.podIP,
         [each.ip for each in pod.status.podIPs],
         [(s.name, [(p.name, p.containerPort, p.hostPort, p.protocol) for p in s.ports])
@@ -238,7 +239,7 @@ def _desired_endpoints(observed: EndpointsObserved) -> Steps[dict[_Group, dict[s
         if number:
             yield
         for pod in pods:
-            if is_finished(pod) or not pod.status.podIP:
+            if is_finished(pod) or not pod.status.podIP or is_stopped(pod):
                 continue
             ports = _ports(service, pod)
             pod_ips = (pod.status.podIP, *(each.ip for each in pod.status.podIPs[:]))

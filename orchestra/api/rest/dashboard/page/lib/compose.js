@@ -16,7 +16,14 @@ import { findKind, groupOf, pathOf } from "./kinds.js";
  * @property {Record<string, Json>} images by reference, the images' settings, or null if they cannot be read
  */
 /** @typedef {{ level: "error" | "warning" | "info", file: string, line: number, message: string, field?: string }} Note */
-/** @typedef {{ verb: "create" | "update" | "unchanged" | "start" | "delete", object: Json, patch?: Json }} PlanStep */
+/**
+ * @typedef {object} PlanStep
+ * @property {"create" | "update" | "unchanged" | "start" | "delete"} verb
+ * @property {Json} object
+ * @property {Json} [patch]
+ * @property {{ object: Json, patch: Json }[]} [patches_before]
+ * @property {{ object: Json, patch: Json }[]} [patches_after]
+ */
 /**
  * @typedef {object} Plan
  * @property {string} project
@@ -63,12 +70,15 @@ export function stepsOf(plan) {
  */
 export async function confirmPlan(request, shown, report) {
   report("Checking…");
-  if (JSON.stringify(stepsOf(await fetchPlan(request))) !== JSON.stringify(stepsOf(shown))) {
+  // The patches that start containers have the time of their plan.
+  const textOf = (/** @type {Plan} */ plan) => JSON.stringify(stepsOf(plan).map(({ verb, object }) => [verb, object]));
+  const current = await fetchPlan(request);
+  if (textOf(current) !== textOf(shown)) {
     throw new Error(
       "the cluster has changed since this plan was made. Review the new plan, and deploy again",
     );
   }
-  if (!shown.unread_images.length) return shown;
+  if (!shown.unread_images.length) return current;
   for (const image of shown.unread_images) {
     report(`Pulling ${image}…`);
     const query = { image, namespace: shown.namespace };
@@ -99,7 +109,7 @@ function risksOf(plan) {
   return risks.map((risk) => JSON.stringify(risk));
 }
 
-/** @param {PlanStep} step */
+/** @param {{ object: Json }} step */
 async function pathTo({ object: { apiVersion, kind, metadata } }) {
   return pathOf(await findKind(groupOf(apiVersion), kind), metadata.namespace, metadata.name);
 }
@@ -165,5 +175,16 @@ export async function carryOut(plan, report) {
     await waitUntilGone(step);
   }
   report("Applying…");
+  await send(others.flatMap((step) => step.patches_before ?? []));
   for (const step of [...others, ...plan.delete_after]) await write(step);
+  await send(others.flatMap((step) => step.patches_after ?? []));
+}
+
+/** @param {{ object: Json, patch: Json }[]} patches */
+async function send(patches) {
+  for (const each of patches) {
+    await merge(await pathTo(each), each.patch).catch((error) => {
+      if (!hasCode(error, 404)) throw error;
+    });
+  }
 }

@@ -1,0 +1,208 @@
+"""Implements `orchestra compose stop`, which leaves each container in its pod, with its files and its log."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Final
+
+from orchestra.base.errors import OrchestraError, UsageError
+from orchestra.cli.compose import workloads
+from orchestra.cli.compose.control import watching
+from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, has_old_agent, send
+from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
+from orchestra.cli.local.progress import ProgressPrinter
+from orchestra.cli.session import Session
+from orchestra.client.waiting.watches import watch_objects_until
+from orchestra.compose import requests
+from orchestra.compose.containers import ServiceContainer
+from orchestra.compose.conversion import plan_down
+from orchestra.objects.kinds import SERVICE
+from orchestra.objects.network.published_ports import is_suspended, ports_condition
+from orchestra.objects.pods.phases import STATE_PREFIX, STOPPED, STOPPED_REASON
+from orchestra.objects.pods.placement import unscheduled_message
+from orchestra.pb import core
+
+# How long the nodes may take to close published ports. An old agent never does.
+_PORTS_SECONDS: Final = 3.0
+# How long a new container may take to reach a node.
+_CREATION_SECONDS: Final = 20.0
+
+
+def grace_seconds_of(session: Session) -> int | None:
+    """Returns the value of --timeout, or None if it is not given."""
+    if "timeout" not in session.given_flags:
+        return None
+    if session.options.timeout < 0:
+        raise UsageError("--timeout may not be negative")
+    return int(session.options.timeout)
+
+
+async def run_stop(session: Session) -> int:
+    grace_seconds = grace_seconds_of(session)
+    deployed, _ = await find_project(session, session.arguments)
+    await stop_services(deployed, session.arguments, progress_of(session), grace_seconds)
+    return 0
+
+
+async def stop_services(
+    deployed: DeployedProject,
+    services: Collection[str],
+    progress: ProgressPrinter,
+    grace_seconds: int | None,
+    *,
+    outcome: str = "Stopped",
+) -> None:
+    """Stops these services or all, each before those that it depends on. Raises: OrchestraError."""
+    snapshot = await watching.read_snapshot(deployed)
+    selected = {each.metadata.uid: each for each in snapshot.workloads(services)}
+    names = {uid: requests.container_names(each, services) for uid, each in selected.items()}
+    active = [each for each in selected.values() if not workloads.is_finished(each)]
+    await send(
+        deployed, (p for each in active for p in requests.hold_patches(each, names[each.metadata.uid]))
+    )
+    pods = snapshot.pods
+    for stage in plan_down(deployed.name, deployed.namespace, active).stages:
+        stopping = [obj for obj in stage if isinstance(obj, Workload)]
+        of_stage = [
+            name for each in stopping for name in services_of(each) if not services or name in services
+        ]
+        progress.show(f"Stopping {', '.join(of_stage)}")
+        try:
+            pods = await stop_containers(deployed, pods, of_stage, grace_seconds)
+            await _stop_on_old_agents(deployed, stopping, pods, progress, grace_seconds)
+        finally:
+            progress.clear()
+        for name in of_stage:
+            progress.say(f"Service {name}  {outcome}")
+    patches = [
+        patch
+        for uid, each in selected.items()
+        for patch in requests.suspension_patches(each, names[uid], snapshot.objects)
+    ]
+    if patches:
+        await send(deployed, patches)
+        await _wait_until_ports_close(deployed)
+
+
+def _is_settled(container: ServiceContainer) -> bool:
+    """Whether a container that has the request to stop does not run, or its agent will never act on that."""
+    if container.state == "removing":
+        return False
+    is_held = container.status.state.waiting.reason == STOPPED_REASON
+    return (
+        is_held or container.state == "exited" or not container.pod.spec.nodeName or has_old_agent(container)
+    )
+
+
+async def stop_containers(
+    deployed: DeployedProject, pods: list[core.Pod], services: Collection[str], grace_seconds: int | None
+) -> list[core.Pod]:
+    """Stops the containers of these services, also in pods that appear meanwhile. Returns the new pods.
+
+    It skips those on old agents. Raises: OrchestraError.
+    """
+    # As at a pod's deletion, its app containers may need its sidecars while they stop.
+    for is_sidecar_step in (False, True):
+
+        def select(pods: Iterable[core.Pod], *, is_sidecar: bool = is_sidecar_step) -> list[ServiceContainer]:
+            found = watching.service_containers(pods, services)
+            return [each for each in found if (each.spec in each.pod.spec.initContainers) == is_sidecar]
+
+        pods = await _stop_selected(deployed, pods, select, grace_seconds)
+    return pods
+
+
+async def _stop_selected(
+    deployed: DeployedProject,
+    pods: list[core.Pod],
+    select: Callable[[Iterable[core.Pod]], list[ServiceContainer]],
+    grace_seconds: int | None,
+) -> list[core.Pod]:
+    # Each pod is patched once, so that a later command about it wins.
+    patched: set[str] = set()
+
+    def unpatched(pods: Iterable[core.Pod]) -> list[ServiceContainer]:
+        return [each for each in select(pods) if each.pod.metadata.uid not in patched]
+
+    while new := unpatched(pods):
+        patched.update(each.pod.metadata.uid for each in new)
+        obeying = [each for each in new if not has_old_agent(each)]
+        await send(deployed, requests.container_patches(obeying, {STATE_PREFIX: STOPPED}, grace_seconds))
+        pods = await watching.pods_when(
+            deployed,
+            lambda pods: bool(unpatched(pods)) or all(map(_is_settled, select(pods))),
+            watching.longest_grace(new, grace_seconds) + NODE_SECONDS,
+        )
+    for each in select(pods):
+        if not _is_settled(each):
+            raise watching.unanswered(each, "has not stopped")
+    return pods
+
+
+async def _stop_on_old_agents(
+    deployed: DeployedProject,
+    stopping: Sequence[Workload],
+    pods: Sequence[core.Pod],
+    progress: ProgressPrinter,
+    grace_seconds: int | None,
+) -> None:
+    """Removes the pods of the workloads whose containers an old agent would keep running."""
+    removed = []
+    for workload in stopping:
+        old = list(filter(has_old_agent, watching.service_containers(pods, services_of(workload))))
+        if old:
+            removed.append(workload)
+            progress.say(
+                f"warning: the agent of {old[0].pod.spec.nodeName} is too old to keep stopped containers, so "
+                f"{', '.join(services_of(workload))} is removed, with its files outside of volumes"
+            )
+    if removed:
+        await workloads.stop(deployed, removed, grace_seconds)
+
+
+async def _wait_until_ports_close(deployed: DeployedProject) -> None:
+    def are_closed(services: Mapping[str, core.Service]) -> bool:
+        return all(ports_condition(each) is None for each in services.values() if is_suspended(each))
+
+    with contextlib.suppress(TimeoutError):
+        await watch_objects_until(
+            deployed.client, SERVICE, deployed.namespace, are_closed, _PORTS_SECONDS, labels=deployed.selector
+        )
+
+
+async def wait_until_created(
+    deployed: DeployedProject, services: Collection[str], progress: ProgressPrinter
+) -> None:
+    """Waits until the stopped containers of these services are on their nodes. Raises: OrchestraError."""
+    deadline = asyncio.get_running_loop().time() + _CREATION_SECONDS + NODE_SECONDS
+    while True:
+        snapshot = await watching.read_snapshot(deployed)
+        held = [each for each in snapshot.workloads(services) if requests.stopped_containers(each)]
+        held = [each for each in held if not workloads.is_stopped(each) and not workloads.is_finished(each)]
+        obstacle = next(filter(None, (_why_not_created(each, snapshot) for each in held)), "")
+        if not obstacle:
+            await _stop_on_old_agents(deployed, held, snapshot.pods, progress, None)
+            return
+        left_seconds = deadline - asyncio.get_running_loop().time()
+        is_removing = any(each.state == "removing" for each in snapshot.containers(services))
+        if left_seconds < (0 if is_removing else NODE_SECONDS):
+            raise OrchestraError(f"{obstacle}. The project stays deployed: see `{deployed.command} ps -a`")
+        versions = {pod.metadata.resourceVersion for pod in snapshot.pods}
+        await watching.pods_when(
+            deployed,
+            lambda pods, before=versions: {pod.metadata.resourceVersion for pod in pods} != before,  # type: ignore[misc]
+            seconds=1,
+        )
+
+
+def _why_not_created(workload: Workload, snapshot: Snapshot) -> str:
+    """Returns why a workload's stopped containers are not all on their nodes, or ""."""
+    services = services_of(workload)
+    containers = [each for each in snapshot.containers(services) if workloads.is_current(each.pod, workload)]
+    if len(containers) < workloads.wanted_pods(workload) * len(services) or workloads.is_unobserved(workload):
+        return f"the service {services[0]} has no pod yet"
+    for each in containers:
+        if not each.status.name:
+            why = unscheduled_message(each.pod) or "its node has not answered"
+            return f"{each.title} is on no node yet: {why}"
+    return ""
