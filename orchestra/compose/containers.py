@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from typing import Final, Literal, NamedTuple
 
 from orchestra.compose.conversion import containers_of
+from orchestra.objects.network.compose.pods import replica_position
 from orchestra.objects.pods import readiness
 from orchestra.objects.pods.lifecycle import states
 from orchestra.objects.pods.phases import FINISHED, NO_RESTART, STOPPED, requested_state
@@ -15,8 +16,6 @@ from orchestra.pb import core
 
 # On the pods of `compose run`.
 ONE_OFF_LABEL: Final = "orchestra.dev/compose-one-off"
-# The ordinals that a StatefulSet and an indexed Job give their pods.
-_ORDINAL_LABELS: Final = ("apps.kubernetes.io/pod-index", "batch.kubernetes.io/job-completion-index")
 
 
 class ServiceContainer(NamedTuple):
@@ -103,6 +102,9 @@ def list_containers(pods: Iterable[core.Pod]) -> list[ServiceContainer]:
 
 def _replica_order(pod: core.Pod) -> tuple[bool, bool, int, str]:
     metadata = pod.metadata
-    ordinals = (metadata.labels.get(key, "") for key in _ORDINAL_LABELS)
-    position = next((int(each) for each in ordinals if each.isdecimal()), metadata.creationTimestamp.seconds)
-    return ONE_OFF_LABEL in metadata.labels, pod.status.phase == "Failed", position, metadata.name
+    return (
+        ONE_OFF_LABEL in metadata.labels,
+        pod.status.phase == "Failed",
+        replica_position(pod),
+        metadata.name,
+    )

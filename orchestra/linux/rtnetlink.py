@@ -102,6 +102,7 @@ _RTA_METRICS = 8
 _RTAX_LOCK = 1
 _RTAX_MTU = 2
 _SCOPE_LINK = 253
+_RTN_BROADCAST = 3
 _RTNH_F_ONLINK = 4
 # Attributes and flags of neighbours.
 _NDA_DST = 1
@@ -396,6 +397,14 @@ class Rtnetlink(Netlink):
 
     def delete_route(self, route: Route) -> None:
         self._delete(_DELROUTE, _encode_route(route))
+
+    def delete_broadcast_route(self, link: int, ip: Ip) -> None:
+        """Makes the broadcast address of a device's subnet an ordinary address."""
+        # The protocol 0 matches any.
+        head = _ROUTE.pack(family_of(ip), ip.max_prefixlen, LOCAL_TABLE, 0, _SCOPE_LINK, _RTN_BROADCAST, 0)
+        self._delete(
+            _DELROUTE, head + encode_attribute(_RTA_DST, ip.packed) + encode_attribute(_RTA_OIF, link)
+        )
 
     # -- neighbours ------------------------------------------------------------------------------
 

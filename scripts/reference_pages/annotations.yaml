@@ -902,6 +902,13 @@ sections:
         The claim stands for a `VOLUME` instruction in the image's Dockerfile, and not for an entry in the
         Compose file.
       see: reference/compose.md
+    orchestra.dev/compose-names:
+      where: annotation of a headless Service
+      by: "`orchestra compose`"
+      means: >-
+        The names, aliases and links of a Compose service, as the containers of Compose projects resolve them.
+        A project whose Services lack it is not separated from other projects.
+      see: reference/compose.md#names-and-networks
     orchestra.dev/compose-namespace:
       where: label of a project's objects outside its namespace
       by: "`orchestra compose`"
@@ -917,6 +924,11 @@ sections:
       where: label of a Pod
       by: "`orchestra compose run`"
       means: The pod runs one command, and is not one of its service's replicas.
+      see: getting-started/from-compose.md#commands
+    orchestra.dev/compose-run:
+      where: label of a Pod, a Service or a NetworkPolicy; scheduling gate
+      by: "`orchestra compose run`"
+      means: The random ID by which a one-off pod's own objects select it. The gate holds the pod until they exist.
       see: getting-started/from-compose.md#commands
     orchestra.dev/compose-project:
       where: label of all objects of a project

@@ -108,6 +108,7 @@ def _network(parts: AgentParts) -> Branch:
         from orchestra_agent.network.rootless.setup import supervise_holder
 
         start("namespace-holder", supervise_holder)
+    start("compose-networks", network.pods.separator)
     start_with_layout("rules", network.pods.rules.run)
     start_with_layout("peers", network.routes.watch_kernel)
     start_with_layout("probes", network.routes.check_paths)

@@ -185,6 +185,7 @@ class UpdateHandler:
         self._context.volumes.start_list()
         self._network.topology.start_list()
         self._network.policies.start_list()
+        self._network.pods.compose_pods.start_list()
 
     async def handle(self, orders: wire.Orders) -> asyncio.Task[None] | None:
         """Applies one batch. Returns a task that ends when changed Services are in effect, or None."""
@@ -222,6 +223,7 @@ class UpdateHandler:
                     initial.services, initial.slices | self._restore_grace.kept_slices()
                 )
         needs_network_sync |= await self._network.handle(orders)
+        self._network.pods.compose_pods.handle(orders)
         await self._network.policies.handle(orders)
         for order in orders.orders:
             if order.object.HasField("pod"):

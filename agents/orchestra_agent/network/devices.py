@@ -39,6 +39,7 @@ from orchestra_agent.network.addressing.layout import (
     POD_INTERFACE,
     VPN_RULE_PRIORITIES,
     VPN_UNCHECKED_TABLE,
+    FamilyRanges,
     KernelNames,
     NetworkLayout,
     mac_of,
@@ -143,10 +144,13 @@ def set_checksum_offload(name: str, is_enabled: bool) -> None:
 
 
 @netns.in_pod_network
-def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) -> None:
+def connect_pod(
+    layout: NetworkLayout, number: int, namespace: int, mtu: int, *, has_subnet: bool = False
+) -> None:
     """Connects a pod to the node with a veth pair, and gives it the addresses of the pod number `number`.
 
-    `namespace` is a file descriptor of the pod's network namespace.
+    `namespace` is a file descriptor of the pod's network namespace. With `has_subnet`, the cluster's pod
+    range appears to the pod as a directly attached subnet.
     """
     name = layout.names.pod_device(number)
     primary = layout.families[0]
@@ -165,7 +169,9 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
             pod.set_up(pod_end)
             for family in layout.families:
                 pod_ip = family.node_cidr[number]
-                pod.add_address(pod_end, pod_ip)
+                pod.add_address(pod_end, pod_ip, family.cluster_cidr.prefixlen if has_subnet else None)
+                if has_subnet:
+                    _route_subnet_through_node(pod, pod_end, family)
                 if family.version == 6:
                     # The kernel delivers packets to a new IPv6 address only once the address has a route in
                     # the table "local". It adds that route itself, but after a delay, so add it now.
@@ -181,6 +187,21 @@ def connect_pod(layout: NetworkLayout, number: int, namespace: int, mtu: int) ->
                     for cidr in layout.loopback_ranges:
                         pod.set_route(Route(cidr, pod_end, family.gateway, table=LOCAL_TABLE))
         route_to_pod(node, layout, number, host_end)
+
+
+def _route_subnet_through_node(pod: Rtnetlink, link: int, family: FamilyRanges) -> None:
+    """Overrides the route that the kernel has added for a pod's subnet.
+
+    VPN clients read that route to learn what to keep out of their tunnel, and allow in their firewall. But
+    nothing answers ARP or NDP on the link, so two more specific routes carry the packets.
+    """
+    subnet = family.cluster_cidr
+    for half in subnet.subnets():
+        pod.set_route(Route(half, link, family.gateway))
+    if family.version == 4:
+        # Both ends of the range are addresses of nodes. Before Linux 5.14 the first is for broadcasts too.
+        for end in (subnet.network_address, subnet.broadcast_address):
+            pod.delete_broadcast_route(link, end)
 
 
 def connect_host_namespace(layout: NetworkLayout, namespace: int, mtu: int) -> None:
@@ -259,6 +280,8 @@ def remove(names: KernelNames) -> None:
         if versions or nftables.has_table(0, names.table):
             nftables.commit(table_removal_commands(names, versions))
         nftables.delete_policy_tables(names)
+        if nftables.has_table(0, names.compose_table):
+            nftables.commit([f"delete table inet {names.compose_table}"])
         try:
             iptables.remove_rules(names)
         except OSError as error:

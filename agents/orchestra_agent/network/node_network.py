@@ -256,6 +256,8 @@ class NodeNetwork:
         try:
             if not self._setup.has_inherited_pods:
                 nftables.delete_policy_tables(self._names)
+            if nftables.has_table(0, self._names.compose_table):
+                self.pods.separator.needed.set()
             return nftables.policy_tables(self._names)
         except OSError as error:
             # The setup of the pod network will fail too, and will report the reason to the user.

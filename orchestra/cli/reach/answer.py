@@ -12,6 +12,7 @@ from orchestra.cli.reach.cluster_reader import ReachabilityReader
 from orchestra.cli.reach.paths import Path
 from orchestra.objects import intstr
 from orchestra.objects.kinds import name_of
+from orchestra.objects.network.compose.separation import may_connect
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import port_text
@@ -86,6 +87,9 @@ def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[C
     found: dict[tuple[Any, ...], ConnectionGroup] = {}
     for path in paths:
         egress = _explain_direction(cluster, "egress", evaluator.verdict(path.leaving).egress, path.leaving)
+        if egress.passes is not False and _crosses_compose_networks(cluster, path):
+            why = "the two containers have no Compose network in common"
+            egress = DirectionVerdict(False, "ComposeNetworks", (why,), SideVerdict(Reason.DENIED))
         ingress = _explain_direction(
             cluster, "ingress", evaluator.verdict(path.arriving).ingress, path.arriving
         )
@@ -97,6 +101,17 @@ def evaluate_paths(cluster: ReachabilityReader, paths: Iterable[Path]) -> list[C
     # A pod's connection to itself is shown only if there is no other connection.
     others = [each for each in found.values() if each.egress.reason != Reason.SAME_POD]
     return sorted(others or found.values(), key=lambda each: each.passes is not False)
+
+
+def _crosses_compose_networks(cluster: ReachabilityReader, path: Path) -> bool:
+    connection = path.leaving
+    target = path.targets[0]
+    node = cluster.nodes.get(connection.source.node)
+    if target.service or target.entry or (node is not None and why_no_policies(node)):
+        return False
+    source = cluster.compose_attachment(connection.source)
+    destination = cluster.compose_attachment(connection.destination)
+    return source is not None and destination is not None and not may_connect(source, destination)
 
 
 def overall_answer(groups: Sequence[ConnectionGroup]) -> str:

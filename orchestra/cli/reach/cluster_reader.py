@@ -12,8 +12,12 @@ from typing import Any
 
 from orchestra.base.errors import ApiError, Forbidden, NotFound
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, Kind, ObjectT
+from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, SERVICE, Kind, ObjectT
 from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
+from orchestra.objects.network.compose.names import is_name_service
+from orchestra.objects.network.compose.pods import networks_in
+from orchestra.objects.network.compose.separation import Attachment, project_settings
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.strategies.namespace import NAME_LABEL
 from orchestra.objects.traffic.api_access import ApiServer, api_servers
 from orchestra.objects.traffic.peers import VPN_ENDPOINT, TrafficEndpoint
@@ -34,6 +38,7 @@ class ReachabilityReader:
         self.hidden_policies: set[str] = set()
         # The namespaces whose labels are unknown, because the Namespace could not be read.
         self.hidden_labels: set[str] = set()
+        self._compose_services: list[core.Service] = []
         # The caveats to print with the answer, as an ordered set.
         self.notes: dict[str, None] = {}
         # The objects that `list_all_namespaces` has returned, by kind, so that each kind is listed only once.
@@ -92,6 +97,27 @@ class ReachabilityReader:
                 self.policies += (await self.session.client.list(NETWORK_POLICY, name)).items
             except Forbidden:
                 self.hidden_policies.add(name)
+
+    async def read_compose_services(self, ends: Iterable[TrafficEndpoint]) -> None:
+        """Reads the headless Services of the Compose projects of some pods, as far as the user may."""
+        for name in sorted({end.namespace for end in ends if PROJECT_LABEL in end.labels}):
+            with suppress(Forbidden):
+                found = await self.session.client.list(SERVICE, name, labels=PROJECT_LABEL)
+                self._compose_services += filter(is_name_service, found.items)
+
+    def compose_attachment(self, end: TrafficEndpoint) -> Attachment | None:
+        """Returns the Compose networks of a pod, or None if it belongs to no project."""
+        project = end.labels.get(PROJECT_LABEL)
+        if project is None:
+            return None
+        services = [
+            each
+            for each in self._compose_services
+            if (each.metadata.namespace, each.metadata.labels[PROJECT_LABEL]) == (end.namespace, project)
+        ]
+        return Attachment(
+            end.namespace, project, frozenset(networks_in(end.labels)), project_settings(services)
+        )
 
     async def read_namespaces(self, names: Iterable[str]) -> None:
         """Reads some namespaces. One that cannot be read gets only the standard label with its name."""

@@ -17,8 +17,10 @@ from typing import Final, TypeVar
 
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.reach.parties import ConnectionTarget
+from orchestra.objects.network.compose.pods import networks_in
 from orchestra.objects.network.wireguard.vpn import source_address
 from orchestra.objects.pods.network import POD_NETWORK, why_no_policies
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.traffic.peers import (
     DNS_ENDPOINT,
     Role,
@@ -116,6 +118,7 @@ class PathFinder:
         addresses = list(map(ip_address, end.addresses))
         return (
             (end.role, end.namespace, tuple(map(end.labels.get, self._label_keys)), tuple(end.ports.items())),
+            (end.labels.get(PROJECT_LABEL), *networks_in(end.labels)),
             tuple((each.version, *(block for block in self._blocks if each in block)) for each in addresses),
             end.node if end.node in distinct_nodes or (node is not None and why_no_policies(node)) else "",
         )

@@ -32,6 +32,7 @@ async def _can_reach(session: Session) -> int:
     )
     peers = [*source.ends, *(each.end for each in targets)]
     await reader.read_policies({end.namespace for end in peers if end.role is Role.POD})
+    await reader.read_compose_services(peers)
     await reader.read_namespaces({end.namespace for end in peers if end.namespace})
     outcomes = evaluate_paths(
         reader, PathFinder(reader.nodes, reader.policies).between(source.ends, targets, source.version)

@@ -11,15 +11,11 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects import names
-from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.pods.start_order import NAMESPACE_LABEL, PROJECT_LABEL, SERVICE_LABEL
 from orchestra.pb import core
 
-__all__ = ["SERVICE_LABEL"]
+__all__ = ["NAMESPACE_LABEL", "PROJECT_LABEL", "SERVICE_LABEL"]
 
-# On all objects of a project. Its value, like that of SERVICE_LABEL, is the `label_value` of the name.
-PROJECT_LABEL: Final = "orchestra.dev/compose-project"
-# On a project's objects outside its namespace: the name of that namespace.
-NAMESPACE_LABEL: Final = "orchestra.dev/compose-namespace"
 # On objects that `down` keeps, because they hold data or say where it is. It has one of the next two values.
 DATA_LABEL: Final = "orchestra.dev/compose-data"
 # A named or an anonymous volume, which `down --volumes` deletes.

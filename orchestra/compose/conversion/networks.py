@@ -1,21 +1,23 @@
-"""Converts the networks of a Compose project to NetworkPolicies, and shares names between projects.
+"""Converts the networks of a Compose project, and the names that its services have on them.
 
-All pods of a cluster are in one network. Each pod has a label for each of its Compose networks, and policies
-separate the pods by those labels. A project whose services all may reach each other gets no policies.
+All pods of a cluster are in one network. Each pod has a label for each of its Compose networks, by which the
+nodes separate the pods and answer their DNS queries; see `objects/network/compose`. NetworkPolicies cut
+internal networks off from the outside, and separate a project's services on nodes up to 0.6.0.
 
-Each Compose network also has a *directory*: a namespace that is in the DNS search list of the network's pods.
+Each Compose network also has a *directory*: a namespace that is in the `dnsConfig` of the network's pods.
 If a network is external or has an explicit name, other projects may join it, so each member has an
 ExternalName Service in the directory. For all other networks that namespace does not exist until one joins.
 """
 
 from collections.abc import Mapping, Sequence
 from itertools import combinations
-from typing import Final
 
+from orchestra.compose.conversion.container.abilities import outdated_node
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import (
     NAMESPACE_LABEL,
+    PROJECT_LABEL,
     dns_name,
     hashed_name,
     label_value,
@@ -23,21 +25,25 @@ from orchestra.compose.conversion.labels import (
 )
 from orchestra.compose.conversion.services import PublishedPort, is_internal, names_of, set_aliases
 from orchestra.compose.project import KeyPath
-from orchestra.objects import intstr
+from orchestra.objects import intstr, kinds
+from orchestra.objects.network.compose.names import ServiceNames, format_names, is_name_service
+from orchestra.objects.network.compose.pods import BRIDGE, NETWORK_LABEL_PREFIX
+from orchestra.objects.network.compose.separation import project_settings
+from orchestra.objects.network.dns_aliases import COMPOSE_NAMES
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM, VPN_LABELS
 from orchestra.pb import core, meta, networking
-
-# The prefix of a pod's label for each of its networks. The rest is the network's name in Docker.
-NETWORK_LABEL_PREFIX: Final = "compose-network.orchestra.dev/"
-# The network of `network_mode: bridge`, which is Docker's default network.
-_BRIDGE: Final = "bridge"
 
 
 def add_networks(
     context: Context, groups: Sequence[Group], published: Mapping[Group, Sequence[PublishedPort]]
 ) -> None:
+    stored = [obj for obj in context.own_existing() if isinstance(obj, core.Service) and is_name_service(obj)]
+    sees_all_services = project_settings(stored).sees_all_services
     for group in groups:
+        headless, _ = context.objects[kinds.SERVICE.kind, context.namespace, group.name]
+        names = _service_names(context, group)._replace(sees_all_services=sees_all_services)
+        headless.metadata.annotations[COMPOSE_NAMES] = format_names(names)
         for name in _networks_of(context, group).values():
             group.template.metadata.labels[_network_label(name)] = "true"
         if group.template.spec.dnsPolicy != "None":
@@ -46,18 +52,74 @@ def add_networks(
             _add_directory_entry(context, group, name, ("networks", key))
     # No policy applies to a pod in the host's network.
     subjects = [group for group in groups if not group.template.spec.hostNetwork]
-    path = _reason_for_policies(context, subjects)
-    if path is None:
+    if not subjects:
         return
-    problems = [why_no_policies(node) for node in context.target.nodes]
-    if problems and all(problems):
+    path = _first_separating_key(context, subjects)
+    nodes = context.target.nodes
+    if nodes and all(map(why_no_policies, nodes)):
         # The scheduler would find no node for a pod that a policy selects.
+        subject = "the networks are not separated" if path else "other projects can reach these containers"
         context.warn(
-            path, f"the networks are not separated, because no node enforces NetworkPolicies: {problems[0]}"
+            path or subjects[0].leader.path(),
+            f"{subject}, because no node filters its pods' traffic: {why_no_policies(nodes[0])}",
         )
         return
+    _warn_of_open_node(context, subjects[0].leader.path())
+    separates_by_policies = path is not None and _needs_ingress_policies(context)
     for group in subjects:
-        _add_policy(context, group, published[group])
+        if separates_by_policies or is_internal(context, group):
+            _add_policy(context, group, published[group], has_ingress=separates_by_policies)
+
+
+def _warn_of_open_node(context: Context, path: KeyPath) -> None:
+    reasons = {node.metadata.name: why_no_policies(node) for node in context.target.nodes}
+    if outdated := outdated_node(context):
+        reasons[outdated] = "its Orchestra is too old, so upgrade it"
+    for name, why in reasons.items():
+        if why:
+            context.warn(path, f"the node {name} does not keep projects and their names apart: {why}")
+            return
+
+
+def _needs_ingress_policies(context: Context) -> bool:
+    """Whether NetworkPolicies have to separate the project's services."""
+    stored = [obj for obj in context.target.existing or () if isinstance(obj, networking.NetworkPolicy)]
+    restricting = [obj for obj in stored if "Ingress" in obj.spec.policyTypes]
+    if any(PROJECT_LABEL not in obj.metadata.labels for obj in restricting):
+        # Policies add up. New ones would open what the user has closed, but existing ones may be all that
+        # lets the services connect.
+        return any(context.owns(obj) and obj.spec.ingress for obj in restricting)
+    return not context.target.nodes or bool(outdated_node(context))
+
+
+def _service_names(context: Context, group: Group) -> ServiceNames:
+    leader = group.leader
+    service = leader.service
+    networks = {key: label_value(name) for key, name in _networks_of(context, group).items()}
+    links = {}
+    for link in service.get("links", ()):
+        name = link.lower().partition(":")[0]
+        links[f"{name}-1"] = links[f"{context.project.name}-{name}-1"] = name
+    for link in (*service.get("links", ()), *service.get("external_links", ())):
+        name, _, alias = link.lower().partition(":")
+        links[alias or name] = name
+    if service.get("external_links") and BRIDGE in networks.values():
+        context.warn(
+            leader.path("external_links"), "is not applied: give both services an `external` network"
+        )
+    aliases = {
+        networks[key]: [alias.lower() for alias in attachment["aliases"]]
+        for key, attachment in service.get("networks", {}).items()
+        if key in networks and attachment and attachment.get("aliases")
+    }
+    return ServiceNames(
+        names=[name.lower() for name in (leader.name, service.get("hostname")) if name],
+        container_name=service.get("container_name", "").lower(),
+        replica_prefix=f"{context.project.name}-{leader.name}".lower(),
+        aliases=aliases,
+        links=links,
+        shared=[label_value(name) for name in shared_networks(context, group).values()],
+    )
 
 
 def _networks_of(context: Context, group: Group) -> dict[str, str]:
@@ -73,7 +135,7 @@ def _networks_of(context: Context, group: Group) -> dict[str, str]:
     if mode in ("host", "none") or ":" in mode:
         return {}
     # Docker takes any other mode as the name of an existing network.
-    return {mode: _BRIDGE if mode == "default" else mode}
+    return {mode: BRIDGE if mode == "default" else mode}
 
 
 def shared_networks(context: Context, group: Group) -> dict[str, str]:
@@ -81,7 +143,7 @@ def shared_networks(context: Context, group: Group) -> dict[str, str]:
     return {
         key: name
         for key, name in _networks_of(context, group).items()
-        if name not in (_BRIDGE, f"{context.project.name}_{key}")
+        if name not in (BRIDGE, f"{context.project.name}_{key}")
     }
 
 
@@ -94,7 +156,7 @@ def _directory(network_name: str) -> str:
 
 
 def _add_search_domains(context: Context, group: Group) -> None:
-    namespaces = [_directory(name) for name in _networks_of(context, group).values() if name != _BRIDGE]
+    namespaces = [_directory(name) for name in _networks_of(context, group).values() if name != BRIDGE]
     # A project does not know that others have joined its network PROJECT_KEY, and lists nothing in the
     # directory. So those others search the project's own namespace.
     for name in shared_networks(context, group).values():
@@ -119,7 +181,7 @@ def _add_directory_entry(context: Context, group: Group, network_name: str, path
     context.add(service, path)
 
 
-def _reason_for_policies(context: Context, groups: Sequence[Group]) -> KeyPath | None:
+def _first_separating_key(context: Context, groups: Sequence[Group]) -> KeyPath | None:
     """Returns a key that separates a pod from another pod or from the outside, or None if there is none."""
 
     def path_of(group: Group) -> KeyPath:
@@ -149,14 +211,17 @@ def _peer(namespace: str | None, labels: Mapping[str, str]) -> networking.Networ
     return peer
 
 
-def _add_policy(context: Context, group: Group, published: Sequence[PublishedPort]) -> None:
+def _add_policy(
+    context: Context, group: Group, published: Sequence[PublishedPort], *, has_ingress: bool
+) -> None:
     policy = networking.NetworkPolicy(metadata=context.metadata(group.name, group.label))
     spec = policy.spec
     spec.podSelector.matchLabels.update(context.labels(group.label))
-    spec.policyTypes.append("Ingress")
     # The members of a network may be in any namespace, since other projects can join it.
     peers = [_peer(None, {_network_label(name): "true"}) for name in _networks_of(context, group).values()]
-    if peers:
+    if has_ingress or not peers:
+        spec.policyTypes.append("Ingress")
+    if has_ingress and peers:
         # `from` is a keyword in Python.
         getattr(spec.ingress.add(), "from").extend(
             [*peers, _peer(SYSTEM, PROXY_LABELS), _peer(SYSTEM, VPN_LABELS)]

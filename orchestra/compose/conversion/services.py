@@ -77,7 +77,7 @@ def _new_service(context: Context, group: Group, name: str) -> core.Service:
 
 
 def names_of(context: Context, group: Group) -> list[str]:
-    """Returns the names at which Docker's DNS has a pod, in lower case."""
+    """Returns the names of a pod for clients outside the projects, in lower case."""
     service = group.leader.service
     found = [member.name for member in group.members]
     default_name = f"{context.project.name}-{group.leader.name}-1"

@@ -116,14 +116,6 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
         _warn(
             context, (*path, "logging"), "the node keeps the container's output, for `orchestra compose logs`"
         )
-    for index, link in enumerate(service.get("external_links", ())):
-        name, _, alias = link.partition(":")
-        if alias not in ("", name):
-            _warn(
-                context,
-                (*path, "external_links", index),
-                f"use the name {name}, on a network that both share",
-            )
 
 
 def _report_deploy(context: Context, deploy: Deploy, path: KeyPath) -> None:

@@ -13,7 +13,8 @@ from typing import Final
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.network.address_reuse import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
+from orchestra.objects.network.compose.pods import networks_in
+from orchestra.objects.pods.network import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
 from orchestra.objects.traffic.peers import own_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.informer import BY_NODE
@@ -26,7 +27,11 @@ async def hand_over(hub: AgentHub, request: agent.AddressHandover) -> str:
     _check_addresses(hub, request)
     addresses = list(request.addresses)
     await hub.policies.wait_until_applied()
-    unconfirmed = hub.policies.nodes_granting_more(request.predecessor, request.successor, addresses)
+    old = request.predecessor
+    new = request.successor
+    left_networks = networks_in(set(old.metadata.labels) - set(new.metadata.labels))
+    unconfirmed = hub.policies.nodes_granting_more(old, new, addresses)
+    unconfirmed |= hub.nodes_on_compose_networks(left_networks)
     if not unconfirmed:
         return ""
 

@@ -14,7 +14,7 @@ event loop, and keeps its own state only in memory.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Sequence
 from functools import partial
 from typing import Final
 
@@ -259,6 +259,10 @@ class AgentHub:
     def heartbeat_ms(self) -> int:
         """How often agents report their nodes' usage."""
         return self._welcomes.pace().heartbeat_ms
+
+    def nodes_on_compose_networks(self, networks: Collection[str]) -> set[str]:
+        compose_pods = self._feed.compose_pods
+        return set() if compose_pods is None else compose_pods.nodes_on(networks)
 
     def usage(self, node: str) -> agent.Heartbeat | None:
         """Returns the last heartbeat of a node's session, which has the node's resource usage, or None."""

@@ -44,6 +44,11 @@ POLICY_NOT_ENFORCED: Final = "PolicyNotEnforced"
 POD_NETWORK_LOST: Final = "PodNetworkLost"
 # The label that names a node's zone, for Services with a trafficDistribution.
 ZONE_LABEL: Final = "topology.kubernetes.io/zone"
+# Unless the leader has approved a handover, a pod's freed address is not reused for this long. That gives
+# other nodes time to learn that its pod has ended.
+REUSE_DELAY_SECONDS: Final = 2.0
+# How long the leader waits for the nodes' confirmations before it refuses a handover, in a small cluster.
+HANDOVER_SECONDS: Final = 5.0
 
 
 def gives_pods_addresses(node: core.Node) -> bool:
@@ -106,3 +111,12 @@ def long_running_containers(spec: core.PodSpec) -> list[core.Container]:
 def long_running_ports(spec: core.PodSpec) -> list[core.ContainerPort]:
     """Returns the ports of the regular containers, and then those of the sidecars."""
     return [port for container in long_running_containers(spec) for port in container.ports[:]]
+
+
+def network_identity(pod: core.Pod) -> core.Pod:
+    """Returns a copy of a pod with only the fields by which packet filters tell pods apart."""
+    identity = core.Pod()
+    identity.metadata.namespace = pod.metadata.namespace
+    identity.metadata.labels.update(pod.metadata.labels)
+    identity.spec.containers.add(ports=[port for port in long_running_ports(pod.spec) if port.name])
+    return identity

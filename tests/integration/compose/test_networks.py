@@ -3,6 +3,8 @@
 import os
 import signal
 import socket
+import subprocess
+from ipaddress import ip_address, ip_network
 
 import pytest
 import pytest_asyncio
@@ -99,3 +101,132 @@ async def test_a_replacement_keeps_the_address_but_not_the_permissions(site):
         assert await shell(folder, "app", "cat /etc/first") == ""
     finally:
         os.kill(agent.pid, signal.SIGCONT)
+
+
+SHOP = """
+services:
+  client:
+    <<: *server
+    networks: [front]
+    links: ["db:sql", "vault:safe"]
+    external_links: ["my_blog:news"]
+    cap_add: [NET_ADMIN]
+    x-orchestra: {node: n1}
+  web: {<<: *server, scale: 2, networks: [front, proxy]}
+  db:
+    <<: *server
+    hostname: main
+    domainname: example.test
+    healthcheck: {test: "false"}
+    networks: {front: {aliases: [db.internal]}, back: {aliases: [hidden]}}
+    x-orchestra: {node: n2}
+  vault: {<<: *server, networks: [back], x-orchestra: {node: n1}}
+  edge: {<<: *server, networks: [proxy], external_links: ["my_blog:news"]}
+networks: {front: {}, back: {}, proxy: {name: proxy}}
+"""
+BLOG = """
+services:
+  app: {<<: *server, container_name: my_blog, hostname: blog, networks: [default, proxy]}
+  near: {<<: *server, hostname: near, ports: ["8041:80"], x-orchestra: {node: n1}}
+  far: {<<: *server, hostname: far, ports: ["8042:80"], x-orchestra: {node: n2}}
+networks: {proxy: {external: true}}
+"""
+PLAIN = """
+apiVersion: v1
+kind: Pod
+metadata: {name: plain, namespace: default, labels: {app: plain}}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers: [{name: main, image: busybox, command: [httpd, -f, -h, /etc]}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: plain, namespace: default}
+spec: {selector: {app: plain}, clusterIP: None}
+"""
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def shop(site):
+    await site.project("blog", SERVER + BLOG).type("compose up -d")
+    folder = site.project("shop", SERVER + SHOP, {"plain.yaml": PLAIN})
+    await folder.type("apply -f plain.yaml")
+    await folder.type("compose up -d")
+    return folder
+
+
+async def resolved(folder, service, names):
+    """Returns those of the names that the C library resolves."""
+    script = f"for name in {names}; do ping -c 1 -W 1 $name 2>&1 | grep -q ^PING && echo $name; done"
+    return " ".join((await shell(folder, service, script)).split())
+
+
+def fetch_all(hosts):
+    """Returns a script that prints the host names of the servers that answer."""
+    return f"for host in {' '.join(hosts)}; do timeout 2 wget -qO- $host/hostname & done 2>/dev/null; wait"
+
+
+def compose_tables():
+    listed = subprocess.run(["nft", "list", "tables"], capture_output=True, text=True, check=True).stdout
+    return {line for line in listed.splitlines() if "orchestra-compose" in line}
+
+
+def delete_compose_tables():
+    tables = compose_tables()
+    subprocess.run(["nft", "; ".join(f"delete {each}" for each in tables)], check=True)
+    return tables
+
+
+async def test_each_name_has_dockers_scope(site, shop):
+    known = "db main db.internal db.shop_front shop-db-1 shop-web-1 shop-web-2 sql db-1"
+    unknown = "vault safe hidden db.shop_back main.example.test shop-web-3 my_blog news near near.blog"
+    assert await resolved(shop, "client", f"{known} {unknown}") == known
+    assert (
+        await resolved(shop, "edge", "app my_blog news blog.proxy web sql db")
+        == "app my_blog news blog.proxy web"
+    )
+    for number in (1, 2):
+        name = (await shop.type(f"compose exec -T --index {number} web hostname")).out.strip()
+        script = f"wget -qO- shop-web-{number}/hostname; wget -qO- {name}/hostname"
+        await until(
+            lambda script=script: shell(shop, "client", script),
+            lambda said, name=name: said.split() == [name] * 2,
+        )
+    db = await address_of(site, "shop", "db")
+    assert db in await shell(shop, "client", "nslookup -type=a db. 127.0.0.11")
+    assert "name = shop-db-1.shop_front" in await shell(shop, "client", f"nslookup {db}")
+    await until(
+        lambda: shell(shop, "client", "wget -qO- plain.default/hostname"), lambda said: said == "plain"
+    )
+
+
+async def test_only_published_ports_lead_into_another_network(site, shop):
+    near, far, app = [await address_of(site, "blog", name) for name in ("near", "far", "app")]
+    vault = await address_of(site, "shop", "vault")
+    node = site.cluster.address("n1")
+
+    async def reached(command, *hosts):
+        return set((await shop.type(f"{command} sh -c '{fetch_all(hosts)}'")).out.split())
+
+    client = "compose exec -T client"
+    await until(lambda: reached("exec -n default plain --", near, far, vault), lambda found: len(found) == 3)
+    await until(lambda: reached(client, f"{node}:8041", f"{node}:8042"), lambda found: len(found) == 2)
+    await until(lambda: reached("compose exec -T edge", app))
+    await until(lambda: reached(client, "db"))
+    assert await reached(client, near, far, app, vault, "db") == {"main"}
+    assert await reached("compose run -T --rm --no-deps client", near, far, app, vault, "sql") == {"main"}
+    assert (await shop.type("can-reach shop/deploy/client blog/deploy/far 80", code=1)).out.startswith("no")
+
+    deleted = delete_compose_tables()
+    await until(compose_tables, lambda found: found == deleted)
+    await until(lambda: reached(client, near, far, "db"), lambda found: found == {"main"})
+
+
+async def test_a_tunnel_takes_neither_dns_nor_the_other_services(site, shop):
+    routes = (await shell(shop, "client", "ip route")).splitlines()
+    [subnet] = [ip_network(each.split()[0]) for each in routes if " via " not in each]
+    assert ip_address(await address_of(site, "shop", "db")) in subnet
+    assert await shell(shop, "client", f"ip route get {subnet.broadcast_address} | grep -c via") == "1"
+    halves = "for half in 0.0.0.0/1 128.0.0.0/1; do ip route {} $half dev lo; done"
+    script = f"{halves.format('add')} && wget -qO- db/hostname; {halves.format('del')}"
+    await until(lambda: shell(shop, "client", script), lambda said: said == "main")

@@ -196,8 +196,8 @@ async def test_networks_decide_who_reaches_whom(project, tmp_path):
     for name in ("db", "database", "primary", "tiers-db-1"):
         assert await fetch(folder, "app", name) == "db"
     assert await fetch(folder, "db", "app") == "app"
-    await assert_is_cut_off(folder, "proxy", "db")
-    await assert_is_cut_off(folder, "db", "proxy")
+    await assert_is_cut_off(folder, "proxy", await output(folder, "exec db hostname -i"))
+    await assert_is_cut_off(folder, "db", await output(folder, "exec proxy hostname -i"))
     with other_machine(tmp_path) as address:
         assert await fetch(folder, "app", address) == "outside"
         await assert_is_cut_off(folder, "db", address)

@@ -19,7 +19,7 @@ from math import inf
 from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.network.address_reuse import REUSE_DELAY_SECONDS
+from orchestra.objects.pods.network import REUSE_DELAY_SECONDS
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
 

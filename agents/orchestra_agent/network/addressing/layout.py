@@ -103,6 +103,11 @@ class KernelNames:
         return f"orchestra-policies-{self._id}-"
 
     @property
+    def compose_table(self) -> str:
+        """The name of the nftables table that separates Compose networks."""
+        return f"orchestra-compose-{self._id}"
+
+    @property
     def gateway_device(self) -> str:
         """The name of the device that has the node's gateway addresses."""
         return GATEWAY_DEVICE_PREFIX + self._id

@@ -5,9 +5,9 @@ encoded replies that were built from the zone or from the forwarder's own cache.
 """
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from dnslib import CLASS, QTYPE, RCODE, RR
 
@@ -19,9 +19,12 @@ from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.resolvers import Resolvers
 from orchestra_agent.network.dns.settings import DnsServerSettings
-from orchestra_agent.network.dns.zone import Zone, answer_for_route
+from orchestra_agent.network.dns.zone import Zone, alias_record, answer_outside_zone
 from orchestra_agent.network.proxy_link import ProxyLink, RouteName
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.dns.compose_names import ComposeNames
 
 # The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
 REPLY_CACHE_BYTES = 512 << 10
@@ -54,7 +57,9 @@ class DnsResponder:
         settings: DnsServerSettings,
         docker_pods: Mapping[str, list[str]],
         proxy_link: ProxyLink,
+        compose_names: Callable[[str], "ComposeNames | None"],
     ) -> None:
+        self._compose_names = compose_names
         self._proxy_link = proxy_link
         self._docker_pods = docker_pods
         self._catalog = catalog
@@ -100,10 +105,15 @@ class DnsResponder:
         limit = messages.TCP_BYTES if tcp else query.udp_bytes
         if code := _refusal_code(query):
             return messages.encode_reply(query, DnsAnswer(code), limit)
-        namespace = self._namespace_with(query.question, self._docker_pods.get(client, ()))
-        aliases, answer, dependencies = self._look_up_in_zone(
-            query.question, limit // _SMALLEST_RECORD_BYTES + 1, namespace
-        )
+        max_records = limit // _SMALLEST_RECORD_BYTES + 1
+        compose_names = self._compose_names(client)
+        if compose_names is None:
+            namespace = self._namespace_with(query.question, self._docker_pods.get(client, ()))
+            aliases, answer, dependencies = self._look_up_in_zone(query.question, max_records, namespace)
+        else:
+            aliases, answer, dependencies = self._look_up_for_compose(
+                compose_names, query.question, max_records
+            )
         # A question instead of an answer means that the name is outside of the cluster's zone.
         route = None
         if isinstance(answer, DnsQuestion):
@@ -128,6 +138,8 @@ class DnsResponder:
         if not answer.authoritative or len(answer.records) > 1:
             dependencies.add(_SHORT_LIVED)
         reply = _encode(query, aliases, answer, limit)
+        if compose_names is not None:
+            return reply
         docker_namespaces = set[str]().union(*self._docker_pods.values())
         if route is not None or self._namespace_with(query.question, docker_namespaces):
             # The reply depends on the client, whereas all clients share the cache.
@@ -159,6 +171,18 @@ class DnsResponder:
     def _namespace_with(self, question: DnsQuestion, namespaces: Iterable[str]) -> str:
         """Returns the first namespace that has the question's name as a Service or an alias, or ""."""
         return next((each for each in namespaces if self._zone.has_short_name(each, question.name)), "")
+
+    def _look_up_for_compose(
+        self, names: "ComposeNames", question: DnsQuestion, max_records: int
+    ) -> tuple[list[RR], DnsAnswer | DnsQuestion, set[Dependency]]:
+        """Does what `_look_up_in_zone` does, in a Compose pod's view."""
+        found = names.look_up(question, self._zone, max_records)
+        if isinstance(found, DnsAnswer):
+            return [], found, set()
+        aliases, answer, dependencies = self._look_up_in_zone(question._replace(name=found), max_records, "")
+        if found != question.name:
+            aliases.insert(0, alias_record(question.name, found))
+        return aliases, answer, dependencies
 
     def _look_up_in_zone(
         self, question: DnsQuestion, max_records: int, namespace: str
@@ -219,7 +243,7 @@ class DnsResponder:
             return self._forwarder.cached(asked) or await self._forwarder.resolve(asked, client)
 
         if await leads_to_proxy(question.name, route, self._catalog.exposure.clients, ask):
-            return answer_for_route(question.name, route.addresses, question.type)
+            return answer_outside_zone(question.name, route.addresses, question.type, len(route.addresses))
         return await ask(question)
 
     def _keep_search_going(self, question: DnsQuestion, answer: DnsAnswer) -> DnsAnswer:

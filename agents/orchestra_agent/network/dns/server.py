@@ -21,6 +21,8 @@ from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
+    from orchestra_agent.network.compose.directory import ComposeDirectory
+    from orchestra_agent.network.dns.compose_names import ComposeNames
     from orchestra_agent.network.dns.responder import DnsResponder
 
 _DEFAULTS: Final = DnsServerSettings()
@@ -35,7 +37,8 @@ class DnsServer:
 
     `docker_pods` has the namespaces that each pod with Docker options searches, by the pod's address. The
     caller updates it. As under Docker, these clients resolve the Services of those namespaces without a
-    search list. `proxy_link` has the host names of routes for the VPN's clients.
+    search list. `proxy_link` has the host names of routes for the VPN's clients. The node's
+    Compose pods each have their own view of the names, so the cache of replies is not for them.
     """
 
     def __init__(
@@ -47,6 +50,8 @@ class DnsServer:
         docker_pods: Mapping[str, list[str]] | None = None,
         proxy_link: ProxyLink | None = None,
     ) -> None:
+        self._compose_pods = catalog.compose_pods
+        self._compose_directory: ComposeDirectory | None = None
         self._proxy_link = proxy_link or ProxyLink()
         self._docker_pods = {} if docker_pods is None else docker_pods
         self._catalog = catalog
@@ -76,7 +81,13 @@ class DnsServer:
                 # No query is forwarded to this address, even if `resolv_conf` lists it, to avoid a loop.
                 own_address = udp.getsockname()[0]
                 respond_to_udp = partial(self._respond, own_address, is_tcp=False)
-                udp_server = UdpServer(udp, self.replies, respond_to_udp, lambda: self.observer is not None)
+                udp_server = UdpServer(
+                    udp,
+                    self.replies,
+                    respond_to_udp,
+                    lambda: self.observer is not None,
+                    self._compose_pods.local,
+                )
                 loop.add_reader(udp.fileno(), udp_server.read)
                 try:
                     tcp_server = TcpServer(partial(self._respond, own_address, is_tcp=True), self._settings)
@@ -99,6 +110,8 @@ class DnsServer:
         # Cached queries and replies omit their first two bytes, the message id. The same query may get a
         # truncated reply over UDP. So TCP's cache key is a one-element tuple, and UDP's is plain bytes.
         cached = self.replies.by_query.get((query[2:],) if is_tcp else query[2:])
+        if client in self._compose_pods.local:
+            cached = None
         reply = query[:2] + cached if cached else self._build_reply(own_address, query, client, is_tcp)
         if self.observer is not None:
             if not isinstance(reply, bytes):
@@ -106,6 +119,18 @@ class DnsServer:
             elif reply:
                 self.observer(query, reply, is_tcp, bool(cached), time.monotonic() - began)
         return reply
+
+    def _compose_names(self, client: str) -> "ComposeNames | None":
+        """Returns a client's view of the names if it is a Compose pod."""
+        pod = self._compose_pods.local.get(client)
+        if pod is None:
+            return None
+        from orchestra_agent.network.compose.directory import ComposeDirectory
+        from orchestra_agent.network.dns.compose_names import ComposeNames
+
+        if self._compose_directory is None:
+            self._compose_directory = ComposeDirectory(self._catalog)
+        return ComposeNames(self._compose_directory, pod)
 
     def _observe_forwarded(self, query: bytes, is_tcp: bool, began: float, task: asyncio.Task[bytes]) -> None:
         if self.observer is not None and not task.cancelled():
@@ -128,5 +153,6 @@ class DnsServer:
                 self._settings,
                 self._docker_pods,
                 self._proxy_link,
+                self._compose_names,
             )
         return self._responder.respond(query, client, is_tcp)

@@ -7,7 +7,7 @@ first two bytes, is copied from the query to the reply.
 import asyncio
 import socket
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
@@ -31,7 +31,7 @@ class UdpServer:
 
     If no reply is cached, `respond` is called with the query and the client's IP address. It returns the
     reply, a task for the reply, or b"" if nothing must be sent. While `is_observed` returns true, `respond`
-    is called for every query, so that it can count them.
+    is called for every query, so that it can count them. The clients in `uncached` never get a cached reply.
     """
 
     def __init__(
@@ -40,6 +40,7 @@ class UdpServer:
         replies: ReplyCache,
         respond: Callable[[bytes, str], bytes | asyncio.Task[bytes]],
         is_observed: Callable[[], bool] = lambda: False,
+        uncached: Container[str] = (),
     ) -> None:
         udp.setblocking(False)
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
@@ -47,6 +48,7 @@ class UdpServer:
         self._replies = replies
         self._respond = respond
         self._is_observed = is_observed
+        self._uncached = uncached
 
     def read(self) -> None:
         """Answers queries for at most one time slice. Call it when the socket is readable."""
@@ -55,12 +57,14 @@ class UdpServer:
         # While the queries are observed, the cache is left to `respond`.
         replies = {} if self._is_observed() else self._replies.by_query
         cached_reply = replies.get
+        uncached = self._uncached
         now = time.monotonic
         end = now() + _TIME_SLICE_S
         try:
             while True:
                 query, client = receive(QUERY_BYTES_MAX)
-                if reply := cached_reply(query[2:]):
+                reply = cached_reply(query[2:])
+                if reply and client[0] not in uncached:
                     send(query[:2] + reply, client)
                 else:
                     self._answer(query, client)

@@ -80,6 +80,21 @@ class Zone:
             self._aliases.owners(namespace, text)
         )
 
+    def domain_of(self, namespace: str) -> Name:
+        return (namespace.encode("latin-1"), b"svc", *self._domain)
+
+    def services_named(self, namespace: str, name: Name) -> list[core.Service]:
+        """Returns the Services of a namespace that have a name: as their own, as an alias, or as a host's."""
+        *prefix, last = name
+        key = (namespace, last.decode("latin-1"))
+        keys = [key]
+        if self._catalog.service(key) is None or prefix:
+            is_below = (
+                bool(prefix) and self._answer_for_service(key, prefix, name, QTYPE.A, 1) is not _NXDOMAIN
+            )
+            keys = [key] if is_below else self._aliases.owners(namespace, b".".join(name).decode("latin-1"))
+        return [service for service in map(self._catalog.service, keys) if service is not None]
+
     def answer(
         self, name: Name, type_: int, max_records: int, namespace: str = ""
     ) -> tuple[DnsAnswer | None, Dependency]:
@@ -100,7 +115,7 @@ class Zone:
         elif name[-len(self._domain) :] == self._domain:
             apex = self._domain
             found, dependency = self._answer_in_domain(name, type_, max_records)
-        elif (address := _parse_reverse_name(name)) is not None:
+        elif (address := parse_reverse_name(name)) is not None:
             apex = name[-2:]
             dependency = address
             targets = [self._full_name(key, host) for key, host in self._hosts.owners(address)]
@@ -280,16 +295,24 @@ def _answer_with_addresses(
     return DnsAnswer(RCODE.NOERROR, [_record(name, _TYPE_BY_LENGTH[len(each)], RD(each)) for each in chosen])
 
 
-def answer_for_route(name: Name, addresses: Collection[bytes], type_: int) -> DnsAnswer:
-    """Answers for the host name of a route. Without an SOA record, clients do not cache a negative answer."""
-    return _answer_with_addresses(name, addresses, type_, len(addresses))._replace(authoritative=True)
+def answer_outside_zone(name: Name, addresses: Collection[bytes], type_: int, max_records: int) -> DnsAnswer:
+    """Answers for a route or a container. Without an SOA record, clients do not cache a negative answer."""
+    return _answer_with_addresses(name, addresses, type_, max_records)._replace(authoritative=True)
+
+
+def answer_with_pointer(name: Name, target: Name) -> DnsAnswer:
+    return DnsAnswer(RCODE.NOERROR, [_record(name, QTYPE.PTR, PTR(target))], authoritative=True)
+
+
+def alias_record(name: Name, target: Name) -> RR:
+    return _record(name, QTYPE.CNAME, CNAME(target))
 
 
 def _random_sample(items: Collection[T], max_records: int) -> list[T]:
     return random.sample(list(items), min(len(items), max_records))
 
 
-def _parse_reverse_name(name: Name) -> bytes | None:
+def parse_reverse_name(name: Name) -> bytes | None:
     """Returns the packed address that a name under in-addr.arpa or ip6.arpa stands for, or else None."""
     # The labels before the two of the suffix, in reverse order.
     parts = name[-3::-1]

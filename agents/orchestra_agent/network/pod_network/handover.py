@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.objects.network.address_reuse import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
+from orchestra.objects.pods.network import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
 from orchestra.pb import agent_v1_pb2 as wire
 
 if TYPE_CHECKING:

@@ -8,10 +8,11 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from ipaddress import ip_address
 from typing import TYPE_CHECKING
 
+from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import host_port
 from orchestra.base.log import get_logger
@@ -42,6 +43,7 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
+    from orchestra_agent.network.compose.separator import Separator
     from orchestra_agent.network.pod_network.host_namespace import HostNamespace
     from orchestra_agent.network.services.own_names import OwnNames
 
@@ -78,6 +80,8 @@ class PodLinks:
         # Returns the connection to the leader, or None without a session. The agent sets it.
         self.leader: Callable[[], AgentsAsyncStub | None] = lambda: None
         self.policies = PolicyGate()
+        self.compose_pods = self._catalog.compose_pods
+        self.separator = OnDemand(self._load_separator)
         self.loopback = LoopbackExemptions(self.rules)
         # None while the node has no pod network. New pods then run in the node's network namespace.
         self.layout: NetworkLayout | None = None
@@ -98,6 +102,11 @@ class PodLinks:
         self._last_connect_at = -_POD_START_SECONDS
         # The network namespace of the node's hostNetwork pods. None if they run in the machine's network.
         self.host_namespace: HostNamespace | None = None
+
+    def _load_separator(self) -> "Factory[Separator]":
+        from orchestra_agent.network.compose.separator import Separator
+
+        return lambda: Separator(self._catalog, lambda: self.layout)
 
     def enable_host_namespace(self) -> None:
         """Makes the node run its hostNetwork pods in a network namespace, wherever its layout allows that."""
@@ -162,6 +171,10 @@ class PodLinks:
     async def forget_addresses(self, addresses: Collection[str]) -> None:
         """Brings the packet filters up to date, and drops the addresses' connections. Raises: OSError."""
         await self.policies.sync()
+        if (separator := self.separator.actor) is not None:
+            await separator.sync()
+            if separator.error:
+                raise OSError(separator.error)
         await asyncio.to_thread(conntrack.delete_flows_of, addresses)
 
     async def connect(self, uid: str, address: str, open_namespace: OpenNamespace) -> None:
@@ -187,8 +200,11 @@ class PodLinks:
         number = pod_number_of(layout, address) if layout is not None else 0
         if layout is None or not number:
             raise OSError(f"the node has no range with the pod's address {address}")
-        await in_thread(devices.connect_pod, layout, number, namespace, self.mtu)
-        if address in self.docker_pods:
+        is_docker_pod = address in self.docker_pods
+        await in_thread(
+            partial(devices.connect_pod, has_subnet=is_docker_pod), layout, number, namespace, self.mtu
+        )
+        if is_docker_pod:
             from orchestra_agent.network.pod_network.docker_dns import route_docker_dns
 
             await in_thread(route_docker_dns, layout, namespace)

@@ -1,4 +1,4 @@
-"""Changes and reads the sets of the NetworkPolicy table in nftables, directly over netlink.
+"""Changes and reads the sets of an nftables table, directly over netlink.
 
 That is about 100 times faster than running the nft program.
 
@@ -59,13 +59,15 @@ class SetsConnection(Netlink):
     def __init__(self) -> None:
         super().__init__(NETFILTER)
 
-    def commit(self, table: str, changes: Iterable[SetChange]) -> None:
+    def commit(self, table: str, changes: Iterable[SetChange], flushed: Iterable[str] = ()) -> None:
         """Applies the changes in one transaction, or in several if they do not fit the socket's send buffer.
 
         Only a process that is not root needs several, since it cannot grow the buffer beyond a system limit.
+        The sets named in `flushed` are emptied first.
         """
         self._transact(
-            [
+            [(_NFT_MSG_DELSETELEM, 0, _encode_set_name(table, name)) for name in flushed]
+            + [
                 _request(table, name, is_added, elements[at : at + _PER_MESSAGE])
                 for name, is_added, elements in changes
                 for at in range(0, len(elements), _PER_MESSAGE)
@@ -86,8 +88,7 @@ class SetsConnection(Netlink):
             counter = decode_attributes(decode_attributes(element[_NFTA_SET_ELEM_EXPR])[_NFTA_EXPR_DATA])
             counts.append((key, int.from_bytes(counter[_NFTA_COUNTER_PACKETS], "big")))
         if counts:
-            # A deletion without any elements flushes the set.
-            self._transact([(_NFT_MSG_DELSETELEM, 0, _encode_set_name(table, name))])
+            self.commit(table, (), flushed=[name])
         return counts
 
     def _transact(self, requests: Sequence[Request]) -> None:

@@ -1,12 +1,14 @@
-"""The agent's in-memory cache of all Services and EndpointSlices.
+"""The agent's in-memory cache of all Services and EndpointSlices, and of the pods of Compose projects.
 
-The agent also saves it to disk, so that Services keep working when the agent starts while no master is
+The agent also saves the Services to disk, so that they keep working when the agent starts while no master is
 reachable.
 """
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
+from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.exposure.state import ExposureState
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, is_asleep
@@ -16,6 +18,80 @@ from orchestra_agent.network.services.serialization import decode_services, enco
 ServiceKey = tuple[str, str]
 SliceKey = tuple[str, str]
 _Slices = Collection[discovery.EndpointSlice]
+
+
+class LocalComposePod(NamedTuple):
+    summary: wire.ComposePod
+    # The result of `searched_namespaces`.
+    namespaces: Sequence[str]
+    # The name of its first container, which is also that of its service's headless Service.
+    container: str
+
+
+class ComposePods:
+    """The Compose pods of the cluster, as the leader sends them, and those that this node runs.
+
+    They are not saved on disk. Until a master has answered, a restarted agent knows only its own.
+    """
+
+    def __init__(self) -> None:
+        # By uid.
+        self.received: dict[str, wire.ComposePod] = {}
+        # This node's pods that have addresses of their own, by their primary address.
+        self.local: dict[str, LocalComposePod] = {}
+        # Whether a master has sent a complete snapshot since the agent started.
+        self.is_synced = False
+        self.subscribers: list[Callable[[], None]] = []
+        # The uids so far in a session's snapshot, or None after its end.
+        self._listed: set[str] | None = None
+
+    def start_list(self) -> None:
+        """Prepares for the snapshot with which a new session begins."""
+        self._listed = set()
+
+    def handle(self, orders: wire.Orders) -> None:
+        updates = [each for each in orders.orders if each.object.HasField("compose_pod")]
+        for update in updates:
+            uid = update.object.compose_pod.uid
+            if update.removed:
+                self.received.pop(uid, None)
+                continue
+            # A copy, because a reference to a part of a batch keeps the whole batch in memory.
+            self.received[uid] = wire.ComposePod.FromString(update.object.compose_pod.SerializeToString())
+            if self._listed is not None:
+                self._listed.add(uid)
+        if orders.synced:
+            if self._listed is not None and not orders.resumed:
+                self.received = {uid: pod for uid, pod in self.received.items() if uid in self._listed}
+            self._listed = None
+            self.is_synced = True
+        if updates or orders.synced:
+            self._notify()
+
+    def add_local(self, pod: LocalComposePod) -> None:
+        self.local[pod.summary.addresses[0]] = pod
+        self._notify()
+
+    def remove_local(self, address: str) -> None:
+        if self.local.pop(address, None) is not None:
+            self._notify()
+
+    def _notify(self) -> None:
+        for on_change in self.subscribers:
+            on_change()
+
+    def all(self) -> Iterator[wire.ComposePod]:
+        """Yields each pod. The node knows the addresses of its own pods earlier than the leader does."""
+        local = {each.summary.uid: each.summary for each in self.local.values()}
+        for uid, pod in (local | self.received).items():
+            has_lost_address = bool(pod.addresses) and pod.addresses[0] in self.local
+            if uid not in local and not has_lost_address:
+                yield pod
+                continue
+            corrected = wire.ComposePod()
+            corrected.CopyFrom(pod)
+            corrected.addresses[:] = local[uid].addresses if uid in local else ()
+            yield corrected
 
 
 class ServiceCatalog:
@@ -42,6 +118,7 @@ class ServiceCatalog:
         self.correct_slices: Callable[[ServiceKey, _Slices], _Slices] | None = None
         # Decides which of the Services' ports, and of the node's other ports and routes, are private.
         self.exposure = ExposureState()
+        self.compose_pods = ComposePods()
 
     def subscribe(self, on_change: Callable[[ServiceKey], object]) -> None:
         """Calls `on_change` now for each Service, and later after each change of a Service or its slices."""

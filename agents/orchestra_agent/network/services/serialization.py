@@ -9,7 +9,7 @@ from ipaddress import ip_address
 
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION
 from orchestra.objects.exposure.verdicts import EXPOSURE
-from orchestra.objects.network.dns_aliases import DNS_ALIASES
+from orchestra.objects.network.dns_aliases import COMPOSE_NAMES, DNS_ALIASES
 from orchestra.objects.network.endpoint_weights import ENDPOINT_WEIGHT
 from orchestra.objects.network.published_ports import HOST_IP, RESUMED_AT, SUSPENDED
 from orchestra.objects.workloads.scale_to_zero import WAKES
@@ -44,9 +44,18 @@ def _strip_metadata(obj: core.Service | discovery.EndpointSlice) -> None:
     metadata.resourceVersion = ""
     # The annotation WAKES marks the EndpointSlices of a Service that scales to zero. It must stay, so that
     # the agent makes new connections wait until the Service has a ready endpoint. The agent also needs a
-    # Service's DNS aliases, the settings of its published ports, its exposure, and the
-    # weights of endpoints.
-    kept = {WAKES, DNS_ALIASES, HOST_IP, SUSPENDED, RESUMED_AT, EXPOSURE, SCOPE_ANNOTATION, ENDPOINT_WEIGHT}
+    # Service's DNS names, the settings of its published ports, its exposure, and the weights of endpoints.
+    kept = {
+        WAKES,
+        DNS_ALIASES,
+        COMPOSE_NAMES,
+        HOST_IP,
+        SUSPENDED,
+        RESUMED_AT,
+        EXPOSURE,
+        SCOPE_ANNOTATION,
+        ENDPOINT_WEIGHT,
+    }
     for name in set(metadata.annotations) - kept:
         del metadata.annotations[name]
     del metadata.managedFields[:]

@@ -18,6 +18,7 @@ from orchestra.objects.pods.dns import (
     short_hostname,
 )
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core
 
 _HOSTS_HEADER = "# Kubernetes-managed hosts file.\n"
@@ -104,7 +105,7 @@ def resolv_conf(pod: core.Pod, node_resolv_conf: str, dns: ClusterDns) -> str:
     config = pod.spec.dnsConfig
     # Entries that are empty or contain whitespace are dropped, because they would break the file's syntax.
     servers = _unique([*base.servers, *filter(is_single_word, config.nameservers)])[:NAMESERVERS_MAX]
-    searches = _unique([*base.searches, *filter(is_single_word, config.searches)])[:SEARCHES_MAX]
+    searches = _unique([*base.searches, *_added_searches(pod, dns)])[:SEARCHES_MAX]
     searches = [domain for domain in searches if len(domain) <= DOMAIN_MAX]
     while len(" ".join(searches)) > SEARCH_LINE_MAX:
         searches.pop()
@@ -135,9 +136,30 @@ def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> Re
         # which forwards to it. A resolv.conf without a nameserver means 127.0.0.1, so that is replaced too.
         servers = [dns.address if _is_node_local(server) else server for server in node.servers]
         return ResolvConf(servers or [dns.address], node.searches, node.options)
+    if _is_compose_pod(pod):
+        # As under Docker, a name with a dot is first tried as it is, and `dns_search` replaces the machine's
+        # domains. The DNS server searches the other namespaces; see `network/dns/compose_names.py`.
+        outside = [] if _added_searches(pod, dns) else node.searches
+        return ResolvConf(
+            [dns.address], [f"{pod.metadata.namespace}.svc.{dns.domain}", *outside], node.options
+        )
     searches = [f"{namespace}.svc.{dns.domain}" for namespace in searched_namespaces(pod, dns.domain)]
     searches += [f"svc.{dns.domain}", dns.domain]
     return ResolvConf([dns.address], [*searches, *node.searches], {"ndots": "5"})
+
+
+def _is_compose_pod(pod: core.Pod) -> bool:
+    metadata = pod.metadata
+    has_cluster_dns = not pod.spec.hostNetwork and pod.spec.dnsPolicy not in ("None", "Default")
+    return has_cluster_dns and PROJECT_LABEL in metadata.labels and DOCKER_OPTIONS in metadata.annotations
+
+
+def _added_searches(pod: core.Pod, dns: ClusterDns) -> list[str]:
+    """Returns the domains of the pod's dnsConfig that belong into its search list."""
+    searches = list(filter(is_single_word, pod.spec.dnsConfig.searches))
+    if dns.address and _is_compose_pod(pod):
+        return [each for each in searches if each.partition(".")[2] != f"svc.{dns.domain}"]
+    return searches
 
 
 def searched_namespaces(pod: core.Pod, domain: str) -> list[str]:

@@ -23,18 +23,19 @@ from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.linux.netlink import SOCK_DIAG, Netlink
 from orchestra.objects.copying import copy_of
-from orchestra.objects.network.address_reuse import network_identity
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS, why_own_network
-from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
-from orchestra.objects.pods.start_order import DEPENDS_ON, SERVICE_LABEL
+from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, network_identity
+from orchestra.objects.pods.start_order import DEPENDS_ON, PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.network.addressing.ipam import ComposePod, NoFreeAddress, pod_number_of
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
+from orchestra_agent.network.services.catalog import LocalComposePod
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
+from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 from orchestra_agent.pod_model.lifecycle.states import PodState, Stage
 from orchestra_agent.pod_model.spec.container_ports import listening_ports, ports_in_manifest, published_ports
 from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
@@ -126,6 +127,26 @@ class NetworkAttachment:
         if self.has_own_namespace and DOCKER_OPTIONS in self._pod.metadata.annotations:
             namespaces = searched_namespaces(self._pod, self._pod_network.domain)
             self._pod_network.docker_pods[self.addresses[0]] = namespaces
+            if PROJECT_LABEL in self._pod.metadata.labels:
+                self._join_compose_networks(namespaces)
+
+    def _join_compose_networks(self, namespaces: list[str]) -> None:
+        from orchestra.objects.network.compose.pods import compose_pod_of
+
+        summary = compose_pod_of(self._pod)
+        summary.addresses[:] = self.addresses
+        summary.shares_node_address = summary.is_stopped = False
+        local = LocalComposePod(summary, namespaces, self._pod.spec.containers[0].name)
+        self._pod_network.compose_pods.add_local(local)
+        self._pod_network.separator.needed.set()
+
+    async def _separate_compose_networks(self) -> None:
+        separator = await self._pod_network.separator.get()
+        await separator.sync()
+        if separator.error:
+            message = f"the pod can reach the containers of other Compose networks: {separator.error}"
+            event = RecordEvent("Warning", POLICY_NOT_ENFORCED, message, container="")
+            self._context.reporter.record(self._pod, event)
 
     @property
     def has_own_namespace(self) -> bool:
@@ -326,6 +347,8 @@ class NetworkAttachment:
         # After a restart, the agent's copy of the NetworkPolicies may be incomplete. So if one selected the
         # pod earlier and none does now, this raises OSError until the control plane has sent them all again.
         await self._policies.enforce(self._uid, was_selected=self._state.selected_by_policy)
+        if self.addresses[0] in self._pod_network.compose_pods.local:
+            await self._separate_compose_networks()
         if self._publish_host_ports():
             # A hostPort's nftables rule also matches 127.0.0.1. If a program on the node listens there on the
             # same port, its connections would go to the pod. `scan` adds exceptions for such listeners.
@@ -442,4 +465,5 @@ class NetworkAttachment:
         self._reserved_ports = {}
         self._is_released = True
         self._pod_network.docker_pods.pop(self.addresses[0], None)
+        self._pod_network.compose_pods.remove_local(self.addresses[0])
         self._pod_network.release(self._uid)

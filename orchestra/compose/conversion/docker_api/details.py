@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 from orchestra.compose.conversion.context import CONTROLLER_LABELS, Context
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.labels import PROJECT_LABEL, label_value
-from orchestra.compose.conversion.networks import NETWORK_LABEL_PREFIX
 from orchestra.objects import names
+from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX
 from orchestra.pb import core
 
 # On a pod: a JSON object with the keys `project`, `networks`, `names` and `labels`, each of them optional.

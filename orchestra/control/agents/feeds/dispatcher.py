@@ -9,7 +9,7 @@ files more cheaply. `ObjectFeed` also starts the drain of each terminating pod.
 """
 
 from collections.abc import Callable, Hashable, Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.delivery.rounds import Rounds
@@ -38,11 +38,15 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.endpoint_conditions import is_last_resort, is_ready
 from orchestra.objects.pods.readiness import is_marked_node_lost, readiness_gate_statuses
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra.store.events import Recorder
 from orchestra.store.informer import BY_NODE, Informer, Informers, latest
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.feeds.compose_pods import ComposePodFeed
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
 _BY_TERMINATING_POD: Final = "stopping"
@@ -71,6 +75,8 @@ class ObjectFeed:
     ) -> None:
         self.pods = informers.of(POD)
         self.network = NetworkFeed(informers, sessions, rounds)
+        # None until the cluster has a Compose pod.
+        self.compose_pods: ComposePodFeed | None = None
         self._volumes = VolumeFeed(informers, sessions)
         self.policies = PolicyFeed(informers, sessions, lambda pod: self._send_pod(pod.spec.nodeName, pod))
         self._services = informers.of(SERVICE)
@@ -174,6 +180,12 @@ class ObjectFeed:
         after = new.spec.nodeName if new is not None else ""
         if not before and not after:
             return
+        if self.compose_pods is None and new is not None and PROJECT_LABEL in new.metadata.labels:
+            from orchestra.control.agents.feeds.compose_pods import ComposePodFeed
+
+            self.compose_pods = ComposePodFeed(self._rounds)
+        if self.compose_pods is not None:
+            self.compose_pods.pod_changed(old, new)
         # A held pod waits for its NetworkPolicies. The policy feed sends it later.
         is_held = self.policies.pod_changed(old, new)
         if old is not None and before and before != after:

@@ -1,14 +1,17 @@
 """The names, ports, host names and network policies of a converted Compose project."""
 
+import re
 from typing import Any
 
 import pytest
 
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network import dns_aliases, published_ports
+from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.labels import labels_of
 from orchestra.pb import core
 from tests.unit.compose.conversion.converting import Converted, node, run, service
+from tests.unit.objects.traffic import making
 
 
 def test_names_that_kubernetes_forbids_resolve_as_aliases() -> None:
@@ -133,8 +136,43 @@ def _selects(peers: Any, template: core.PodTemplateSpec) -> bool:
     return any(set(peer.podSelector.matchLabels.items()) <= labels for peer in peers)
 
 
-def test_policies_separate_what_compose_separates() -> None:
+def _old_node(name: str) -> core.Node:
+    made = node(name)
+    made.metadata.labels[RUNTIME_LABEL] = "namespaces"
+    return made
+
+
+def _isolated(result: Converted) -> dict[str, list[str]]:
+    return {name: list(each.spec.policyTypes) for name, each in result.all("NetworkPolicy").items()}
+
+
+def test_policies_only_cut_off_internal_networks() -> None:
     result = run(NETWORKS)
+    assert _isolated(result) == {"db": ["Egress"], "alone": ["Ingress", "Egress"]}
+    assert "node" not in result.notes("warning")
+
+
+def test_no_new_policy_opens_a_closed_namespace_and_an_old_one_stays() -> None:
+    closed = making.policy("shop/closed", "{podSelector: {}, policyTypes: [Ingress]}")
+    assert _isolated(run(NETWORKS, nodes=[], after=[closed])) == _isolated(run(NETWORKS))
+    before = run(NETWORKS, nodes=[_old_node("n1")])
+    assert _isolated(run(NETWORKS, after=[closed, *before.stored])) == _isolated(before)
+    assert _isolated(run(NETWORKS, after=before)) == _isolated(run(NETWORKS))
+
+
+@pytest.mark.parametrize("others", [[], [node("n2")]])
+@pytest.mark.parametrize("odd", [_old_node("n1"), node("n1", enforces_policies=False)])
+def test_a_node_that_cannot_separate_projects_is_named_and_not_avoided(
+    odd: core.Node, others: list[core.Node]
+) -> None:
+    result = run(service(""), nodes=[odd, *others])
+    assert re.search("(too old|no nftables)", result.notes("warning"))
+    assert not result.all("NetworkPolicy")
+    assert not run(service("network_mode: host"), nodes=[odd]).notes("warning")
+
+
+def test_policies_separate_what_compose_separates_while_a_node_is_old() -> None:
+    result = run(NETWORKS, nodes=[node("n1"), _old_node("n2")])
     policies = {name: each.spec for name, each in result.all("NetworkPolicy").items()}
     allowed = {
         (source, target)
@@ -161,7 +199,7 @@ def test_no_policy_keeps_pods_from_nodes_that_cannot_enforce_it() -> None:
     ("owner_file", "network"), [(NETWORKS, "public"), ("services: {proxy: {image: a}}", "shop_default")]
 )
 def test_projects_on_one_network_find_each_other(owner_file: str, network: str) -> None:
-    owner = run(owner_file)
+    owner = run(owner_file, nodes=[_old_node("n1")])
     guest = run(
         service(f"networks: [{network}]", f"networks: {{{network}: {{external: true}}}}"), project="blog"
     )

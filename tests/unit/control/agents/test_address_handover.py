@@ -8,7 +8,10 @@ import pytest
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.address_handover import hand_over
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.network.address_reuse import REUSE_DELAY_SECONDS, network_identity
+from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.network import REUSE_DELAY_SECONDS, network_identity
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from tests.unit.control.agents.leaders import quiet, running
@@ -36,6 +39,7 @@ class Scene:
     async def add_pod(self, name, node, labels, address):
         spec = {"nodeName": node, "containers": [{"name": "main", "command": ["true"]}]}
         metadata = {"namespace": "default", "name": name, "labels": labels}
+        metadata["annotations"] = {DOCKER_OPTIONS: '{"main": {}}'}
         await self.objects.create(core.Pod(metadata=metadata, spec=spec))
         await self.set_status(name, podIP=address)
 
@@ -102,6 +106,17 @@ async def test_a_node_that_does_not_confirm_costs_the_address(fault):
             agent.on_measure = lambda node, measure: None
         await found.set_status("old", phase="Succeeded")
         assert (await found.hand_over({})).startswith("the node n1 has not confirmed")
+
+
+async def test_the_nodes_on_a_compose_network_confirm_that_the_pod_has_left_it():
+    async with scene("{role: other}") as found:
+        network = {NETWORK_LABEL_PREFIX + "back": "true"}
+        await found.add_pod("peer", "n2", network | {PROJECT_LABEL: "shop"}, "10.9.2.2")
+        await found.objects.mutate(POD, "default", "old", lambda pod: pod.metadata.labels.update(network))
+        await found.set_status("old", phase="Succeeded")
+        await quiet()
+        assert (await found.hand_over(network), found.asked) == ("", [])
+        assert (await found.hand_over({}), found.asked) == ("", [("n2", False)])
 
 
 async def test_an_older_agent_gets_time_in_place_of_a_question():
