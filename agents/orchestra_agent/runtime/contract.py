@@ -443,8 +443,10 @@ class Runtime(Protocol):
         """Yields the exit of each container, once. Raises: RuntimeLost when the spawner ends."""
         ...
 
-    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> ExecResult:
-        """Runs a command in a running container, and kills it after the timeout."""
+    async def exec_sync(
+        self, container: str, argv: Sequence[str], timeout_s: float, user: str = ""
+    ) -> ExecResult:
+        """Runs a command in a running container, and kills it after the timeout. `user` is USER[:GROUP]."""
         ...
 
     async def exec(

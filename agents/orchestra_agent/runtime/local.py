@@ -351,13 +351,16 @@ class LocalRuntime:
 
     # -- commands and streams --------------------------------------------------------------------
 
-    async def exec_sync(self, container: str, argv: Sequence[str], timeout_s: float) -> ExecResult:
+    async def exec_sync(
+        self, container: str, argv: Sequence[str], timeout_s: float, user: str = ""
+    ) -> ExecResult:
         reply = await self._client.call(
             "execute",
             timeout_s=timeout_s + REQUEST_TIMEOUT_S,
             container=container,
             argv=list(argv),
             timeout_ms=max(1, int(timeout_s * 1000)),
+            overrides={"user": user, "cwd": "", "env": {}} if user else None,
         )
         return ExecResult(reply["code"], reply["output"], reply["timed_out"])
 

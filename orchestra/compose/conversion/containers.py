@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
+from orchestra.compose.conversion.container.abilities import nodes_can_apply
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
 from orchestra.compose.conversion.gpus import set_gpus
@@ -19,6 +20,7 @@ from orchestra.compose.model.common import Hook
 from orchestra.compose.project import KeyPath
 from orchestra.objects import names
 from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
+from orchestra.objects.pods.docker_options import InvalidOptions, check_options
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.quantity import quantity_of_bytes, quantity_of_milli
 from orchestra.pb import core
@@ -240,12 +242,11 @@ def _set_lifecycle(context: Context, member: Member) -> None:
 
 def _hook_command(context: Context, hooks: Sequence[Hook], member: Member, key: str) -> list[str]:
     """Returns one command that runs all hooks in turn. A single plain hook needs no shell in the image."""
+    _set_hook_user(context, hooks, member, key)
     steps = []
     needs_shell = len(hooks) > 1
     for index, hook in enumerate(hooks):
         path = member.path(key, index)
-        if hook.get("user", member.service.get("user")) != member.service.get("user"):
-            context.warn((*path, "user"), "is not applied: the command runs as the container's user")
         if hook.get("privileged") and not member.service.get("privileged"):
             context.warn((*path, "privileged"), "is not applied: the command has the container's privileges")
         variables = [
@@ -259,3 +260,21 @@ def _hook_command(context: Context, hooks: Sequence[Hook], member: Member, key: 
     if needs_shell:
         return ["/bin/sh", "-c", " && ".join(steps)]
     return list(hooks[0].get("command") or ()) if hooks else []
+
+
+def _set_hook_user(context: Context, hooks: Sequence[Hook], member: Member, key: str) -> None:
+    """Gives the hooks their user. They become one command, so they need to have the same."""
+    own = member.service.get("user", "")
+    users = [hook.get("user") or own for hook in hooks]
+    for index, user in enumerate(users):
+        path = member.path(key, index, "user")
+        if user == own:
+            continue
+        if len(set(users)) > 1:
+            context.warn(path, f"is not applied: give all commands of {key} the same user")
+        elif nodes_can_apply(context, path):
+            try:
+                check_options({"user": user}, "")
+            except InvalidOptions as error:
+                context.error(path, str(error).removeprefix(".user: "))
+            member.options.setdefault("hookUsers", {})["preStop" if key == "pre_stop" else "postStart"] = user

@@ -146,6 +146,8 @@ class ContainerOptions(TypedDict, total=False):
     # Devices in the node's CDI specs, such as "nvidia.com/gpu=all". Any number of containers can share one.
     cdiDevices: list[str]
     files: list[FileOptions]
+    # USER or USER:GROUP for the command of the hook "postStart" or "preStop".
+    hookUsers: dict[str, str]
 
 
 class InvalidOptions(ValueError):
@@ -405,4 +407,5 @@ _CONTAINER = _object({
     "hostUts": _boolean,
     "cdiDevices": _list(_matching(CDI_NAME, "a CDI device, such as nvidia.com/gpu=all")),
     "files": _list(_FILE),
+    "hookUsers": _map(_matching("postStart|preStop", "postStart or preStop"), _text(_user_problem, 256)),
 })  # fmt: skip

@@ -32,6 +32,7 @@ from orchestra_agent.node import user_ids
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pod_model.lifecycle.health import HealthCheck, merged_check
 from orchestra_agent.pod_model.spec import docker_containers
+from orchestra_agent.pod_model.spec.docker_annotation import restricts_user
 from orchestra_agent.pod_model.spec.docker_containers import DeviceRule, normalized, warning
 from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.pods.containers.owned_files import with_owned_files
@@ -123,6 +124,8 @@ class DockerStart:
         """Adds the remaining options to the spec. It blocks. Raises: SecurityFailure, OSError."""
         if is_confined(self._pod):
             self.warnings += docker_containers.ignored_when_confined(self._options)
+        if "hookUsers" in self._options and restricts_user(self._pod, self._container):
+            self.warnings.append(warning("hookUsers", "it is ignored: the securityContext restricts users"))
         score, warnings = docker_containers.oom_score_of(
             self._options, spec.oom_score, self._lowest_oom_score(spec.oom_score)
         )

@@ -34,6 +34,7 @@ from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.lifecycle.status import container_id
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
+from orchestra_agent.pod_model.spec.docker_annotation import hook_user
 from orchestra_agent.pod_model.spec.environment import EnvironmentFailure, VariableSources, port_mismatch
 from orchestra_agent.pod_model.spec.image_settings import expects_port_variables
 from orchestra_agent.pod_model.spec.restrictions import (
@@ -399,7 +400,11 @@ class ContainerRunner:
         lifecycle = self.manifest_of(instruction.container).lifecycle
         hook = lifecycle.preStop if instruction.is_pre_stop else lifecycle.postStart
         timeout = instruction.grace_ns / NS_PER_SECOND if instruction.is_pre_stop else _HOOK_MAX_S
-        running = self._handlers(instruction.container, instruction.run).run_hook(hook, max(0.01, timeout))
+        user = hook_user(
+            self.pod, self.manifest_of(instruction.container), is_pre_stop=instruction.is_pre_stop
+        )
+        handlers = self._handlers(instruction.container, instruction.run)
+        running = handlers.run_hook(hook, max(0.01, timeout), user)
         task = self._hooks[instruction.container] = asyncio.get_running_loop().create_task(running)
         try:
             # Why the hook has failed, or "".

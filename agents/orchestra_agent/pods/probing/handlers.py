@@ -123,12 +123,12 @@ class HandlerRunner:
         except (OSError, ValueError, OrchestraError) as error:
             return ProbeOutcome(False, str(error) or type(error).__name__, errored=True)
 
-    async def run_hook(self, handler: core.LifecycleHandler, timeout_s: float) -> str:
+    async def run_hook(self, handler: core.LifecycleHandler, timeout_s: float, user: str = "") -> str:
         """Runs a hook. Returns why it has failed, or "". Its output is omitted, because it may be secret."""
         try:
             async with asyncio.timeout(timeout_s):
                 if handler.HasField("exec"):
-                    result = await self._execute(handler.exec.command, timeout_s)
+                    result = await self._execute(handler.exec.command, timeout_s, user)
                     if result.timed_out:
                         raise TimeoutError
                     return f"exit code {result.code}" if result.code else ""
@@ -145,11 +145,11 @@ class HandlerRunner:
         except (OSError, ValueError, OrchestraError) as error:
             return str(error) or type(error).__name__
 
-    async def _execute(self, command: Sequence[str], timeout_s: float) -> ExecResult:
+    async def _execute(self, command: Sequence[str], timeout_s: float, user: str = "") -> ExecResult:
         try:
             # The runtime gets a slightly shorter timeout, so that it kills the command before ours expires.
             with OPERATIONS.runtime("exec_sync"):
-                return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98)
+                return await self._runtime.exec_sync(self._container, command, timeout_s * 0.98, user)
         except RuntimeFailure as error:
             # The runtime could not start the command, as when the program does not exist.
             raise OrchestraError(explain_start_error(error, command)) from None

@@ -10,6 +10,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.node import user_ids
+from orchestra_agent.pod_model.spec.docker_annotation import restricts_user
 from orchestra_agent.pods.start_errors import explain_start_error
 from orchestra_agent.runtime.contract import CommandSettings, CommandStreams, RuntimeFailure
 from orchestra_agent.server.streams.call import StreamCall
@@ -99,12 +100,7 @@ def command_settings(
         raise OrchestraError(
             "only in a container with Docker options can a command have its own user, directory or variables"
         )
-    # Otherwise the right to exec would get around the policy that has required these fields.
-    contexts = (pod.spec.securityContext, container.securityContext)
-    restricts_user = pod.spec.securityContext.supplementalGroupsPolicy == "Strict" or any(
-        each.runAsNonRoot or each.HasField("runAsUser") or each.HasField("runAsGroup") for each in contexts
-    )
-    if options.user and restricts_user:
+    if options.user and restricts_user(pod, container):
         raise OrchestraError(
             "the pod's securityContext restricts users or groups, so a command cannot have another user"
         )

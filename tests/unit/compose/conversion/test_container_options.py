@@ -69,6 +69,8 @@ def test_pod_security_allows_neither_a_weight_nor_swap():
         ("memswap_limit: 1g", "warning", "it needs `mem_limit`"),
         ("cpuset: first", "error", "cpuset: must be a list of CPUs"),
         ("uts: host, domainname: example.org", "warning", "domainname: is not applied"),
+        ("post_start: [{command: a, user: root}, {command: b}]", "warning", "the same user"),
+        ("pre_stop: [{command: a, user: 'a b'}]", "error", "user: must be USER or USER:GROUP"),
         ("mem_swappiness: 101", "error", "between 0 and 100"),
     ],
 )

@@ -83,9 +83,26 @@ files:
         network_mode: host
         hostname: own-name
         domainname: example.test
-      unapplied:
+      # Only what the kernel allows, and what happens at the memory limit.
+      calls:
         image: probe
-        command: 'true'
+        mem_limit: 32m
+        memswap_limit: 32m
+        devices: ['/dev/kmsg:/dev/allowed:w']
+        dns: [192.0.2.53]
+        command:
+        - sh
+        - -c
+        - >-
+          for call in 'unshare -U true' 'mount -t tmpfs x /tmp' 'hostname x' 'chroot / true' 'ping -c1 127.0.0.1'
+          'mknod /tmp/k c 1 11' 'head -c0 /tmp/k' 'mknod /tmp/l b 7 0' 'head -c0 /tmp/l' 'dd count=0 of=/dev/allowed'
+          'ip link set lo down' 'renice -n -1 1' 'sysctl -w net.core.somaxconn=9' 'dd if=/dev/zero of=/dev/null bs=64M count=1';
+          do $$call >/dev/null 2>&1; echo "$$call: $$?"; done 2>/dev/null
+      others:
+        image: probe
+        command: [sh, -c, 'echo pre_start: $$(cat /shared/step)']
+        volumes: [/shared]
+        pre_start: [{command: [sh, -c, 'echo ran >/shared/step']}]
         cgroup: host
         oom_kill_disable: true
 steps:

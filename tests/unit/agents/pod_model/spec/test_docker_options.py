@@ -8,6 +8,7 @@ from orchestra.objects.pods.isolation import CONFINED, DOCKER_OPTIONS
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageConfig
 from orchestra_agent.pod_model.spec import docker_containers
+from orchestra_agent.pod_model.spec.docker_annotation import hook_user
 from orchestra_agent.pod_model.spec.resources import container_limits, limits_of_pod
 from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
 from orchestra_agent.runtime.contract import SandboxSpec
@@ -96,3 +97,11 @@ def test_a_cpuset_needs_one_of_the_nodes_cpus():
     assert docker_containers.allowed_cpus({"cpuset": "0,2-9"}, {0, 1, 2, 3}) == (0, 2, 3)
     with pytest.raises(SecurityFailure, match="its CPUs are 0 to 1"):
         docker_containers.allowed_cpus({"cpuset": "4-7"}, {0, 1})
+
+
+def test_a_hook_gets_no_other_user_than_the_security_context_allows():
+    pod = limited_pod({"hookUsers": {"preStop": ":5"}})
+    [container] = pod.spec.containers
+    assert [hook_user(pod, container, is_pre_stop=each) for each in (False, True)] == ["", "0:5"]
+    pod.spec.securityContext.runAsNonRoot = True
+    assert hook_user(pod, container, is_pre_stop=True) == ""
