@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from orchestra.compose.model import Model
+from orchestra.compose.model import Model, Volume
 
 # The keys and list indexes that lead to a value, such as ("services", "web", "ports", 0).
 KeyPath: TypeAlias = tuple[str | int, ...]
@@ -69,6 +69,8 @@ class Project:
     profiles: tuple[str, ...] = ()
     # The services that the files define but the model lacks, because of their profiles or a selection.
     disabled_services: tuple[str, ...] = ()
+    # The top-level volumes that the files define but the model lacks, because none of its services uses them.
+    unused_volumes: Mapping[str, Volume] = field(default_factory=dict, repr=False)
     warnings: tuple[Problem, ...] = ()
     # For each absolute path in the model that was written as a relative path or with `~`: that text.
     relative_paths: Mapping[str, str] = field(default_factory=dict, repr=False)

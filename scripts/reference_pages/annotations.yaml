@@ -268,6 +268,11 @@ sections:
         With `"true"`, a pod that is deleted, evicted or ended by a reboot is replaced, and counts neither as
         a success nor as a failure.
       see: how-to/jobs.md
+    orchestra.dev/auto-remove:
+      where: Pod
+      by: you, and `orchestra compose run --rm`
+      means: With `true`, the pod is deleted once it has finished.
+      see: reference/compose.md#one-off-containers
     orchestra.dev/await-attach:
       where: Pod
       by: you, `orchestra run` and `orchestra compose run`
@@ -929,7 +934,12 @@ sections:
       where: label of a Pod, a Service or a NetworkPolicy; scheduling gate
       by: "`orchestra compose run`"
       means: The random ID by which a one-off pod's own objects select it. The gate holds the pod until they exist.
-      see: getting-started/from-compose.md#commands
+      see: reference/compose.md#one-off-containers
+    orchestra.dev/own-services:
+      where: Pod
+      by: "`orchestra compose run`"
+      means: The Services that the pod owns, and that are deleted as soon as it has finished.
+      see: reference/compose.md#one-off-containers
     orchestra.dev/compose-project:
       where: label of all objects of a project
       by: "`orchestra compose`"

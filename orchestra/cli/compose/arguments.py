@@ -29,13 +29,8 @@ _UNSUPPORTED: Final = {
     ("up", "--watch -w"): "run `orchestra compose up -d --build` after a change",
     ("up", "--always-recreate-deps"): "add --force-recreate, and name the dependencies too",
     ("up", "--menu"): "leave it out",
-    ("exec", "--detach -d"): "run `sh -c 'COMMAND >/dev/null 2>&1 &'` as the command",
     ("exec", "--privileged"): "use `orchestra debug`, or set `privileged` in the file",
-    ("run", "--publish -p --service-ports -P"): "`orchestra port-forward` opens a port of the one-off pod",
-    ("run", "--volume -v --cap-add --cap-drop --label -l --env-from-file"): (
-        "put that setting into a second Compose file, and add the file with -f"
-    ),
-    ("run", "--use-aliases"): "only the containers of `orchestra compose up` have the service's name",
+    ("run", "--env-from-file"): "put `env_file` into a second Compose file, and add the file with -f",
     ("build", "--push"): "every image is pushed to the cluster's own registry. Use your builder for others",
     ("build", "--check --print --provenance --sbom --memory -m"): "run your builder itself for that",
     ("config", "--hash"): "the label orchestra.dev/config-hash in `orchestra compose manifests` has it",

@@ -81,8 +81,7 @@ def _subcommand(
         code: int = await function(session)
         return code
 
-    # After `run`, -p is Compose's --publish, which `arguments.py` refuses.
-    letters = {flag.short for flag in flags} | ({"p"} if name == "run" else set())
+    letters = {flag.short for flag in flags}
     shared = (flag._replace(short="") if flag.short in letters else flag for flag in PROJECT_FLAGS)
     takes_command = "COMMAND" in usage
     return Command(
@@ -205,7 +204,11 @@ _SUBCOMMANDS: Final = (
         "exec",
         "exec",
         "Run a command in a service's running container, and exit with its exit code.",
-        (_INDEX, *_PROCESS_FLAGS),
+        (
+            _switch("detach", "Start the command, and leave it running without output.", "d"),
+            _INDEX,
+            *_PROCESS_FLAGS,
+        ),
         """
         orchestra compose exec web sh
         orchestra compose exec -T -u postgres db pg_dumpall > backup.sql
@@ -218,16 +221,23 @@ _SUBCOMMANDS: Final = (
         "Run a command in a new container of a service, after starting the services that it depends on.",
         (
             _BUILD,
+            Flag("cap-add", "A capability to add; may be repeated.", type="array"),
+            Flag("cap-drop", "A capability to drop; may be repeated.", type="array"),
             _switch("detach", "Print the pod's name, and leave it running.", "d"),
             Flag("entrypoint", "The program to run, in place of the image's entrypoint."),
+            Flag("label", "A label, as KEY=VALUE; may be repeated.", "l", type="array"),
             Flag("name", "The name of the pod."),
             _NO_DEPS,
             *_PROCESS_FLAGS,
+            Flag("publish", "A port to publish, such as 8080:80; may be repeated.", "p", type="array"),
             _PULL,
             _switch("quiet", "Print no progress.", "q"),
             *_QUIET_FLAGS,
             _REMOVE_ORPHANS,
             _switch("rm", "Remove the pod when the command has ended."),
+            _switch("service-ports", "Publish the service's ports.", "P"),
+            _switch("use-aliases", "Give the container the service's names in its networks."),
+            Flag("volume", "A further mount, such as ./backup:/backup; may be repeated.", "v", type="array"),
         ),
         "orchestra compose run --rm web python manage.py migrate",
         usage="[options] SERVICE [COMMAND] [ARG...]",

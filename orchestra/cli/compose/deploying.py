@@ -72,6 +72,8 @@ class UpdateOptions(NamedTuple):
     # These two are described in `StartPolicy`.
     starts: bool = True
     replaces_changed: bool = True
+    # As in `convert`.
+    validates: bool = True
 
 
 class Change(NamedTuple):
@@ -299,7 +301,7 @@ async def prepare(
     if options.renews_volumes:
         renewed = anonymous_volumes.claims_of(project.name, options.recreated, target.existing or ())
         target = replace(target, existing=anonymous_volumes.as_detached(renewed, target.existing or ()))
-    conversion = convert(project, target)
+    conversion = convert(project, target, validates=options.validates)
     notes = _notes_for(conversion, services)
     _raise_errors(notes)
     session.warn_all(map(str, notes))

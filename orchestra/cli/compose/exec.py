@@ -36,25 +36,36 @@ async def run_exec(session: Session) -> int:
             f"{container.title} was started by an agent that is too old for -u, -w and -e: upgrade the node "
             f"{container.pod.spec.nodeName}, and restart the service"
         )
-    stdin_fd = stdin_descriptor() if options.interactive else -1
+    stdin_fd = stdin_descriptor() if options.interactive and not options.detach else -1
     tty = wants_terminal(session, stdin_fd)
     exchange = session.client.exec(
         deployed.namespace,
         container.pod.metadata.name,
         session.trailing_arguments,
         container=container.spec.name,
-        stdin=options.interactive,
+        stdin=stdin_fd >= 0,
         tty=tty,
         size=terminal_size(stdin_fd),
         user=options.user,
         working_dir=options.workdir,
         env=variables,
+        # When its client leaves, Docker leaves even a shell running, which nobody can reach any more.
+        keep_running=not tty,
+        detach=options.detach,
     )
     try:
+        if options.detach:
+            async with exchange:
+                if exchange.exit_code is None:
+                    session.warn(
+                        f"warning: the agent of {container.pod.spec.nodeName} is too old for -d, so the "
+                        "command ends if it writes any output: upgrade it"
+                    )
+            return 0
         code = await run_exchange(session, exchange, stdin_fd, tty=tty)
     except BadRequest as error:
         session.warn_all(format_error(OrchestraError(error.message)))
-        return _CANNOT_RUN
+        return 1 if options.detach else _CANNOT_RUN
     if code is None:
         raise OrchestraError(f"the connection to {container.title} has ended before the command")
     return code

@@ -18,6 +18,7 @@ from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, SERVICE_LABEL, containers_of
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports
+from orchestra.objects.network.compose.pods import RUN_LABEL
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.printers.ages import human_duration
@@ -96,7 +97,7 @@ def container_row(
     project: str, container: ServiceContainer, services: Sequence[core.Service], now_ns: int
 ) -> Row:
     pod = container.pod
-    is_served = container.state != "exited" and not container.is_one_off and not container.is_held
+    is_served = container.state != "exited" and not container.is_held
     publishers = publishers_of(container, services) if is_served else []
     last_exit = container.last_exit
     return Row(
@@ -169,14 +170,15 @@ def _status_text(container: ServiceContainer, now_ns: int) -> str:
 
 
 def publishers_of(container: ServiceContainer, services: Sequence[core.Service]) -> list[Publisher]:
-    label = container.pod.metadata.labels.get(SERVICE_LABEL)
+    key = RUN_LABEL if container.is_one_off else SERVICE_LABEL
+    label = container.pod.metadata.labels.get(key, "")
     found = []
     for service in filter(published_ports.publishes_ports, services):
         condition = published_ports.ports_condition(service)
         is_refused = (
             condition is not None and condition.status == "False" and not service.status.loadBalancer.ingress
         )
-        if service.metadata.labels.get(SERVICE_LABEL) != label or is_refused:
+        if service.metadata.labels.get(key) != label or is_refused:
             continue
         address = published_ports.host_ip_of(service) or "0.0.0.0"
         found += [

@@ -142,7 +142,7 @@ async def _wait_until_started(
                         continue
                     if status.state.HasField("running"):
                         return pod, None
-                    start_error = _start_error(status.state) or _start_error(status.lastState)
+                    start_error = start_error_of(status.state) or start_error_of(status.lastState)
                     # A terminated container may be restarted, unless it is ephemeral or its pod has finished.
                     is_final = is_pod_finished or status in ephemeral_statuses
                     if status.state.HasField("terminated") and is_final:
@@ -161,7 +161,7 @@ async def _wait_until_started(
     raise OrchestraError(f'container {container} of pod "{metadata.name}" does not run: {why_not_running}')
 
 
-def _start_error(state: core.ContainerState) -> str:
+def start_error_of(state: core.ContainerState) -> str:
     """Returns why the container's process could not be started, or "" if that is not its state."""
     terminated = state.terminated
     return terminated.message if terminated.reason == "StartError" else ""

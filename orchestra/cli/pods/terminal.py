@@ -164,7 +164,7 @@ async def copy_streams(
         others.append(partial(_send_window_sizes, exchange, fd))
     with raw_terminal(fd) if tty and is_terminal(fd) else nullcontext():
         printing = _print_output(exchange, ByteWriter(session.out), ByteWriter(session.err))
-        await first_of(printing, *map(never_returning, others))
+        await first_of(*map(never_returning, others), printing)
     return exchange.exit_code
 
 

@@ -18,7 +18,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.overrides import OVERRIDE_FLAGS, apply_overrides
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH
+from orchestra.objects.pods.phases import AWAIT_ATTACH
 from orchestra.pb import core
 
 # How long --rm waits for the deleted pod to disappear.

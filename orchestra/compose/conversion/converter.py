@@ -22,9 +22,6 @@ from orchestra.compose.conversion.workloads import add_workloads
 from orchestra.compose.project import Project
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic.defaults import set_defaults
-from orchestra.objects.generic.lifecycle import prepare_create
-from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.pb import core, meta
 
@@ -104,6 +101,10 @@ def _check_ownership(context: Context) -> None:
 
 def _validate(context: Context) -> None:
     """Validates the objects as the API server will, so that no project is applied only in part."""
+    from orchestra.objects.generic.defaults import set_defaults
+    from orchestra.objects.generic.lifecycle import prepare_create
+    from orchestra.objects.generic.validation import validate_create
+
     for obj, path in list(context.objects.values()):
         trial = copy_of(obj)
         set_defaults(trial)

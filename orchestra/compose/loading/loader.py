@@ -138,6 +138,8 @@ def _select_services(context: LoadContext, project: Project, names: Sequence[str
         if "scale" in service and "deploy" in service:
             service["deploy"]["replicas"] = service["scale"]
     model["services"] = selected
+    volumes = dict(model.get("volumes", {}))
     selection.drop_unused_resources(model)
+    unused = {key: volume for key, volume in volumes.items() if key not in model.get("volumes", {})}
     disabled = tuple(name for name in defined if name not in selected)
-    return replace(project, profiles=tuple(profiles), disabled_services=disabled)
+    return replace(project, profiles=tuple(profiles), disabled_services=disabled, unused_volumes=unused)

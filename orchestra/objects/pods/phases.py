@@ -1,4 +1,4 @@
-"""The values of a pod's `status.phase`, and the annotations that restart, stop and pause its containers."""
+"""The values of a pod's `status.phase`, and the annotations that control how its containers run."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -42,6 +42,12 @@ def requested_state(pod: core.Pod, container: str) -> str:
     """Returns one of STATES, or "" if the container is to run."""
     state = pod.metadata.annotations.get(STATE_PREFIX + container, "")
     return state if state in STATES else ""
+
+
+# Names a container that awaits its first attached client. Such clients may also send it signals.
+AWAIT_ATTACH: Final = "orchestra.dev/await-attach"
+# How long such a container, or one with stdinOnce, keeps its output and its exit for its first client.
+AWAIT_ATTACH_SECONDS: Final = 10.0
 
 
 def requests_restart(before: Mapping[str, str], after: Mapping[str, str], container: str) -> bool:

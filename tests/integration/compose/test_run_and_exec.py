@@ -2,15 +2,20 @@
 
 import asyncio
 import hashlib
+import json
 import os
 import random
+import signal
 import subprocess
 
 import pytest
 import pytest_asyncio
 
+from orchestra.objects.kinds import POD, SERVICE
 from tests.integration.compose.site import open_site
+from tests.integration.compose.test_commands import fetch
 from tests.needs import needs, needs_root
+from tests.waiting import until
 
 pytestmark = [needs_root, needs("nft", "busybox"), pytest.mark.asyncio(loop_scope="module")]
 
@@ -18,6 +23,15 @@ PROJECT = """
 services:
   db: {image: busybox, init: true, restart: always, command: sleep 999}
   tool: {image: busybox}
+  web:
+    image: busybox
+    init: true
+    restart: always
+    command: httpd -f -p 80 -h /site
+    ports: ["8080:80"]
+    volumes: ["./site:/site", "cache:/cache", /scratch]
+    networks: {default: {aliases: [www]}}
+volumes: {cache: {}}
 """
 PIPE = subprocess.PIPE
 # A container's log keeps 50 MiB.
@@ -32,8 +46,8 @@ async def site(tmp_path_factory):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shop(site):
-    folder = site.project("shop", PROJECT)
-    await folder.type("compose up -d db")
+    folder = site.project("shop", PROJECT, {"site/index.html": "live", "draft/index.html": "draft"})
+    await folder.type("compose up -d db web")
     return folder
 
 
@@ -90,3 +104,81 @@ async def test_a_terminal_gets_the_output_of_a_short_command(shop):
     assert os.read(ours, 100) == b"1\r\n2\r\n3\r\n"
     os.close(ours)
     os.close(theirs)
+
+
+async def names_of(site, kind):
+    return [each.metadata.name for each in await site.client.list(kind, "shop")]
+
+
+@pytest.mark.parametrize(
+    "number", [signal.SIGINT, pytest.param(signal.SIGTERM, marks=pytest.mark.exhaustive)]
+)
+async def test_run_passes_signals_on_while_its_input_is_stuck(shop, number):
+    script = f"trap 'echo caught; exit 7' {number:d}; echo ready; sleep 999 & wait"
+    with os.fdopen(os.open("/dev/zero", os.O_RDONLY), "rb") as zeros:
+        async with shop.start(f'compose run --rm tool sh -c "{script}"', stdin=zeros) as process:
+            assert await process.stdout.readline() == b"ready\n"
+            process.send_signal(number)
+            assert await process.stdout.read() == b"caught\n"
+            assert await process.wait() == 7
+
+
+async def test_the_third_interrupt_removes_a_container_that_ignores_signals(site, shop):
+    script = "trap 'echo no' INT; trap exit TERM; echo ready; while :; do sleep 999 & wait; done"
+    async with shop.start(f'compose run --name stubborn tool sh -c "{script}"') as process:
+        for line in (b"ready\n", b"no\n", b"no\n"):
+            await process.stdout.readuntil(line)
+            process.send_signal(signal.SIGINT)
+        assert await process.wait() == 143
+    await until(lambda: names_of(site, POD), lambda names: "stubborn" not in names)
+
+
+@pytest.mark.parametrize(("command", "code"), [("run --rm --name piped web", 1), ("exec web", 141)])
+async def test_a_command_outlives_a_closed_pipe(site, shop, command, code):
+    reader, writer = os.pipe()
+    os.close(reader)
+    script = f"head -c 5000000 /dev/zero && touch /site/done-{code}"
+    async with shop.start(f"compose {command} sh -c '{script}'", stdout=writer, stderr=PIPE) as process:
+        os.close(writer)
+        assert await process.wait() == code
+    await until((shop.path / f"site/done-{code}").exists)
+    await until(lambda: names_of(site, POD), lambda names: "piped" not in names)
+
+
+async def test_exec_detaches(shop):
+    script = "until [ -e /site/go ]; do sleep 0.05; done; seq 100000 && touch /site/detached"
+    assert (await shop.type(f"compose exec -d web sh -c '{script}'")).out == ""
+    shop.write("site/go", "")
+    await until((shop.path / "site/detached").exists)
+    assert "not found" in (await shop.type("compose exec -d web nonsense", code=1)).err
+
+
+async def test_run_has_its_own_mounts_names_and_ports(site, shop):
+    await shop.type("compose exec web touch /cache/kept /scratch/private")
+    line = "compose run --rm -v ./draft:/site:ro -v cache:/again web sh -c 'cat /site/*; ls /again /scratch'"
+    assert (await shop.type(line)).out == "draft/again:\nkept\n\n/scratch:\n"
+
+    await shop.type("compose stop web")
+    line = "compose run -d --name debug --service-ports --use-aliases -v ./draft:/site web"
+    assert (await shop.type(line)).out == "debug\n"
+    assert await until(lambda: fetch("http://127.0.0.1:8080"), retry_on=OSError) == b"draft"
+    assert (
+        json.loads((await shop.type("compose ps --format json web")).out)["Ports"] == "0.0.0.0:8080->80/tcp"
+    )
+    for name in ("www", "web"):
+        script = f"until wget -qO- {name}; do sleep 0.1; done"
+        assert (await shop.type(f"compose exec db sh -c '{script}'")).out == "draft"
+
+    # The pod stays, and gives its port back.
+    await shop.type("exec -n shop debug -- sh -c 'killall httpd; sleep 99'", code=137)
+    await until(lambda: names_of(site, SERVICE), lambda names: not any("-run-" in name for name in names))
+    await shop.type("compose start web")
+    assert await until(lambda: fetch("http://127.0.0.1:8080"), retry_on=OSError) == b"live"
+
+
+@pytest.mark.exhaustive
+async def test_run_does_not_start_if_its_port_is_taken(site, shop):
+    said = await shop.type("compose run --name rival -p 8080:81 web touch /site/rival", code=1)
+    assert "the ports cannot be published" in said.err
+    assert not (shop.path / "site/rival").exists()
+    await until(lambda: names_of(site, POD), lambda names: "rival" not in names)

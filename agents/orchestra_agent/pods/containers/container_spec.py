@@ -16,7 +16,7 @@ from pathlib import Path
 
 from orchestra.base import service_account_files
 from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
-from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
+from orchestra.objects.pods.phases import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, ImageConfig, is_pushed_folder

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import OrchestraError
-from orchestra.objects.pods.lifecycle.attached_runs import AWAIT_ATTACH
+from orchestra.objects.pods.phases import AWAIT_ATTACH
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra_agent.pod_model.lifecycle.states import ContainerState

@@ -4,6 +4,7 @@ Deleting a Node does not stop its machine. So a leased pod stays for the duratio
 pinned pod only gets a deletionTimestamp.
 """
 
+import contextlib
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
@@ -28,11 +29,13 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
     FINISHED_PODS_MAX,
     UNKNOWN_NODE_SECONDS,
     FinishedPods,
+    auto_removal_ns,
     garbage_reason,
+    needs_clean_up,
     waits_for_node_until_ns,
 )
 from orchestra.control.controllers.plans.pods import condition, is_deleting, is_finished
-from orchestra.objects.kinds import NODE, POD, ApiObject
+from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.fencing import (
     is_fenced,
     is_pinned,
@@ -40,6 +43,7 @@ from orchestra.objects.pods.fencing import (
     needs_long_lease,
     safe_after_ns,
 )
+from orchestra.objects.pods.lifecycle.auto_removal import OWN_SERVICES
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
@@ -51,6 +55,7 @@ log = get_logger("controllers.podgc")
 FINISHED: Key = ("", "")
 # One reconcile removes at most this many surplus pods. If more remain, the removals queue FINISHED again.
 _SURPLUS_PER_RECONCILE_MAX = 256
+_OWN_SERVICES_MAX = 64
 
 
 class PodGarbageCollector:
@@ -77,6 +82,8 @@ class PodGarbageCollector:
         return [FINISHED, *(key_of(pod) for pod in self._pods.list() if self._may_be_garbage(pod))]
 
     def _may_be_garbage(self, pod: core.Pod) -> bool:
+        if needs_clean_up(pod):
+            return True
         if node := pod.spec.nodeName:
             return self._nodes.get("", node) is None
         return is_deleting(pod)
@@ -111,7 +118,7 @@ class PodGarbageCollector:
             return DONE
         reason = garbage_reason(pod, await self._node_exists(pod.spec.nodeName))
         if reason is None:
-            return DONE
+            return await self._clean_up(pod) if needs_clean_up(pod) else DONE
         kept_until_ns = waits_for_node_until_ns(pod)
         if (left_ns := kept_until_ns - self._clock.wall_ns()) > 0:
             why = f"The pod is deleted after {UNKNOWN_NODE_SECONDS} s unless its node joins: {reason}"
@@ -121,6 +128,25 @@ class PodGarbageCollector:
         if is_fenced(pod) and not is_finished(pod):
             return await self._remove_fenced(pod, reason)
         await self._remove(pod, reason)
+        return DONE
+
+    async def _clean_up(self, pod: core.Pod) -> ReconcileResult:
+        """Frees a finished pod's published ports, and removes the pod if it asks for that."""
+        namespace = pod.metadata.namespace
+        names = pod.metadata.annotations.get(OWN_SERVICES, "").split(",")
+        for name in filter(None, names[:_OWN_SERVICES_MAX]):
+            with contextlib.suppress(NotFound):
+                service = await self._objects.get(SERVICE, namespace, name)
+                # Otherwise the right to create pods would include the right to delete any Service.
+                if any(owner.uid == pod.metadata.uid for owner in service.metadata.ownerReferences):
+                    await unless_gone(self._objects.delete(SERVICE, namespace, name, delete_options(service)))
+        removal_ns = auto_removal_ns(pod)
+        if removal_ns is None:
+            return DONE
+        if (left_ns := removal_ns - self._clock.wall_ns()) > 0:
+            now_ns = self._clock.monotonic_ns()
+            return requeue_at(now_ns + left_ns, now_ns)
+        await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         return DONE
 
     async def _remove_fenced(self, pod: core.Pod, reason: str) -> ReconcileResult:

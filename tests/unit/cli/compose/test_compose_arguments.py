@@ -61,7 +61,7 @@ def test_everything_after_the_service_is_the_command(words):
     ("line", "advice"),
     [
         ("compose up --watch", "up -d --build"),
-        ("compose run -p 80:80 web", "port-forward"),
+        ("compose run --env-from-file=a web", "env_file"),
         ("compose up --watch=true", "up -d --build"),
         ("compose --parallel 2 pull", "leave it out"),
         ("compose -f a top web", "compose exec"),

@@ -7,6 +7,7 @@ import pytest
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, REPLICA_SET, SERVICE
+from orchestra.objects.pods.lifecycle.auto_removal import AUTO_REMOVE, OWN_SERVICES
 from orchestra.pb import core, meta
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
 
@@ -143,3 +144,29 @@ async def test_a_cluster_scoped_object_with_a_namespaced_owner_is_kept(world: Wo
     await world.settle()
     assert not (await world.objects.get(NAMESPACE, "", "team")).metadata.HasField("deletionTimestamp")
     assert not any(controller.errors for controller in world.group.controllers)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_finished_pod_frees_its_own_services_and_may_remove_itself(
+    world: World, is_removed: bool
+) -> None:
+    annotations = {OWN_SERVICES: "own,foreign,missing", AUTO_REMOVE: str(is_removed).lower()}
+    metadata = meta.ObjectMeta(namespace="default", name="once", annotations=annotations)
+    container = core.Container(name="main", image="tool")
+    pod = await world.objects.create(core.Pod(metadata=metadata, spec=core.PodSpec(containers=[container])))
+    owner = meta.OwnerReference(apiVersion="v1", kind="Pod", name="once", uid=pod.metadata.uid)
+    for name, owners in (("own", [owner]), ("foreign", [])):
+        metadata = meta.ObjectMeta(namespace="default", name=name, ownerReferences=owners)
+        await world.objects.create(core.Service(metadata=metadata, spec=core.ServiceSpec(clusterIP="None")))
+    await world.settle()
+    await world.objects.get(SERVICE, "default", "own")
+
+    def finish(found: core.Pod) -> bool:
+        found.status.phase = "Succeeded"
+        return True
+
+    await world.objects.mutate(POD, "default", "once", finish, subresource="status")
+    await world.gone(SERVICE, "default", "own")
+    await world.settle()
+    await world.objects.get(SERVICE, "default", "foreign")
+    assert (world.pods.get("default", "once") is None) is is_removed

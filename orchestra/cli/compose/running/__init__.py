@@ -1,0 +1,1 @@
+"""Runs the pod of `compose run`, from its creation to its removal."""
