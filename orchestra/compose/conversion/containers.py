@@ -40,7 +40,7 @@ def configure_container(context: Context, group: Group, member: Member) -> None:
     _set_command(member)
     _set_environment(context, group, member)
     _set_pull_policy(context, member)
-    _set_resources(member)
+    _set_resources(context, member)
     set_gpus(context, member)
     _set_security(context, member)
     _set_lifecycle(context, member)
@@ -137,7 +137,7 @@ def memory_limit_of(service: Service) -> int:
     return int(limits.get("memory") or service.get("mem_limit") or 0)
 
 
-def _set_resources(member: Member) -> None:
+def _set_resources(context: Context, member: Member) -> None:
     service = member.service
     resources = service.get("deploy", {}).get("resources", {})
     limits = resources.get("limits", {})
@@ -147,6 +147,12 @@ def _set_resources(member: Member) -> None:
     cpu_request = round(1000 * reservations.get("cpus", 0))
     memory_limit = memory_limit_of(service)
     memory_request = int(reservations.get("memory") or service.get("mem_reservation") or 0)
+    if 0 < memory_limit < memory_request:
+        key = "deploy" if reservations.get("memory") else "mem_reservation"
+        context.error(member.path(key), "reserves more memory than the service's limit")
+    if cpu_limit > 0:
+        # Docker accepts a higher reservation.
+        cpu_request = min(cpu_request, cpu_limit)
     for resource, limit, request, quantity in (
         ("cpu", cpu_limit, cpu_request, quantity_of_milli),
         ("memory", memory_limit, memory_request, quantity_of_bytes),

@@ -213,7 +213,15 @@ def mount_secrets_and_configs(context: Context, group: Group, member: Member) ->
             for index, each in enumerate(member.service.get(section, ()))
         }
         for target, (index, reference) in references.items():
-            _mount_reference(context, group, member, section, reference, target, member.path(section, index))
+            path = member.path(section, index)
+            taken = [mount.mountPath for mount in member.container.volumeMounts]
+            taken += [tmpfs["target"] for tmpfs in member.options.get("tmpfs", ())]
+            if not target.strip("/"):
+                context.error(path, "needs a `target` other than /")
+            elif target in taken:
+                context.warn(path, f"is left out: something else is mounted at {target}")
+            else:
+                _mount_reference(context, group, member, section, reference, target, path)
 
 
 def _mount_reference(

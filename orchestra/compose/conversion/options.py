@@ -18,6 +18,7 @@ from orchestra.compose.units import duration_seconds, parse_size
 from orchestra.objects.pods.docker_options import (
     CPU_SHARES_MAX,
     CPU_SHARES_MIN,
+    DOMAIN_NAME_SYSCTL,
     UNLIMITED,
     ContainerOptions,
     DeviceOptions,
@@ -26,6 +27,7 @@ from orchestra.objects.pods.docker_options import (
     TmpfsOptions,
     check_options,
 )
+from orchestra.objects.pods.isolation import IPC_SYSCTLS
 
 # Under Pod Security, a pod gets only the resources that a ResourceQuota can count.
 _BEYOND_QUOTAS: Final = ("cpu_shares", "mem_swappiness", "memswap_limit")
@@ -50,7 +52,7 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
     if "ulimits" in service:
         add("ulimits", {"ulimits": {name: _ulimit(value) for name, value in service["ulimits"].items()}})
     if "sysctls" in service:
-        add("sysctls", {"sysctls": service["sysctls"]})
+        add("sysctls", {"sysctls": _own_sysctls(context, group, member)})
     if "device_cgroup_rules" in service:
         add("device_cgroup_rules", {"deviceCgroupRules": service["device_cgroup_rules"]})
     if "shm_size" in service:
@@ -83,6 +85,26 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
     for index, text in enumerate(service.get("tmpfs", ())):
         target, _, mount_options = text.partition(":")
         add_tmpfs(context, member, target, mount_options, member.path("tmpfs", index))
+
+
+def _own_sysctls(context: Context, group: Group, member: Member) -> dict[str, str]:
+    """Returns a service's sysctls, except those that would change its node."""
+    shared: list[tuple[str, tuple[str, ...]]] = []
+    if group.leader.service.get("network_mode") == "host":
+        shared.append(("network_mode", ("net.",)))
+    if any(each.service.get("ipc") == "host" for each in group.members):
+        shared.append(("ipc", IPC_SYSCTLS))
+    if _shares_uts(group):
+        shared.append(("uts", (DOMAIN_NAME_SYSCTL,)))
+    own = {}
+    for name, value in member.service["sysctls"].items():
+        keys = [key for key, prefixes in shared if name.replace("/", ".").startswith(prefixes)]
+        if keys:
+            why = f"with `{keys[0]}: host` it would change the whole node, so set it there"
+            context.warn(member.path("sysctls", name), f"is not applied: {why}")
+        else:
+            own[name] = value
+    return own
 
 
 def _resource_options(context: Context, member: Member) -> Iterator[tuple[str, ContainerOptions]]:

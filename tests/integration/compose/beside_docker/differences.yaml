@@ -37,3 +37,14 @@
 # Secrets and configs.
 - reason: A secret or config from `content` or `environment` is a mount, so that no secret reaches the node's disk.
   where: {scenario: secrets, aspect: replaces-1 rename}
+
+# Volumes.
+- reason: Every user may write to a new volume that gets nothing from the image. Under Docker, only root may.
+  where: {scenario: volumes, aspect: 'file /(anonymous|home/work)', orchestra: 'directory 777 0:0'}
+- reason: A volume of the type tmpfs is a separate tmpfs in each container.
+  where: {scenario: volumes, aspect: '(mount |entries of )?/memory'}
+  warning: 'volumes.memory: is not shared'
+- reason: '`volumes_from` with `:ro` is read-only, as the specification says. Compose drops the flag.'
+  where: {scenario: volumes, step: volumes_from, aspect: 'can write .*', orchestra: 'no'}
+- reason: '`down -v` keeps a volume that another project has used, even if that project has no container now.'
+  where: {scenario: volumes, step: down -v, aspect: /shared, orchestra: kept}

@@ -71,11 +71,17 @@ def test_pod_security_allows_neither_a_weight_nor_swap():
         ("uts: host, domainname: example.org", "warning", "domainname: is not applied"),
         ("post_start: [{command: a, user: root}, {command: b}]", "warning", "the same user"),
         ("pre_stop: [{command: a, user: 'a b'}]", "error", "user: must be USER or USER:GROUP"),
+        ("network_mode: host, sysctls: {net.ipv4.ip_forward: 1}", "warning", "would change the whole node"),
+        ("ipc: host, sysctls: {kernel.shmmax: 1}", "warning", "with `ipc: host`"),
+        ("mem_limit: 10m, mem_reservation: 20m", "error", "mem_reservation: reserves more memory"),
+        ("volumes: [/a], configs: [{source: c, target: /a}]", "warning", "something else is mounted at /a"),
+        ("configs: [{source: c, target: /}]", "error", "needs a `target` other than /"),
         ("mem_swappiness: 101", "error", "between 0 and 100"),
     ],
 )
 def test_values_that_cannot_be_applied(keys, level, message):
-    assert message in run(service(keys), may_fail=True).notes(level)
+    converted = run(service(keys, "configs: {c: {content: text}}"), may_fail=level == "error")
+    assert message in converted.notes(level)
 
 
 def test_swappiness_needs_cgroup_v1():
