@@ -23,6 +23,8 @@
   where: {scenario: container, aspect: '(?!limits-1)\S+ size of /dev/shm', docker: 16384}
 - reason: The init process needs no file in the container.
   where: {scenario: container, aspect: entrypoint-1 mount /sbin/docker-init}
+- reason: As in Kubernetes, the kernel kills a container that reserves no memory before the node's own programs.
+  where: {scenario: commands, aspect: oom_score_adj, orchestra: 1000, docker: 0}
 - reason: A missing `working_dir` is created for the container's user. Docker gives it to root.
   where: {scenario: container, aspect: overrides-1 directory, orchestra: '/made/here 755 101:50'}
 - reason: The period of a CPU limit is always 100 ms. The quota is the same share of it.
@@ -37,6 +39,8 @@
 # Secrets and configs.
 - reason: A secret or config from `content` or `environment` is a mount, so that no secret reaches the node's disk.
   where: {scenario: secrets, aspect: replaces-1 rename}
+- reason: A `file` is copied into the cluster, so that the service can run on any node. Docker mounts it.
+  where: {scenario: secrets, aspect: at once, orchestra: public}
 
 # Volumes.
 - reason: Every user may write to a new volume that gets nothing from the image. Under Docker, only root may.
@@ -48,3 +52,17 @@
   where: {scenario: volumes, step: volumes_from, aspect: 'can write .*', orchestra: 'no'}
 - reason: '`down -v` keeps a volume that another project has used, even if that project has no container now.'
   where: {scenario: volumes, step: down -v, aspect: /shared, orchestra: kept}
+
+# Names and networks.
+- reason: A replica's name also resolves without the project's name, as its prefix in `logs` has it.
+  where: {scenario: names, aspect: front to worker-1, docker: nobody}
+- reason: Kubernetes allows no underscore in /etc/hosts.
+  where: {scenario: names, aspect: extra hosts, orchestra: 192.0.2.7 extra.test}
+  warning: 'extra_hosts.*is left out'
+- reason: A pod has one interface for all its networks, and its subnet is the cluster's pod range.
+  where: {scenario: names, aspect: interfaces|routes, docker: 2}
+  warning: 'ipam: is not applied'
+- reason: 'With `network_mode: none`, a pod keeps its interface, and a NetworkPolicy blocks it.'
+  where: {scenario: names, aspect: interfaces without a network}
+- reason: resolv.conf names the node's DNS server, and has the project's namespace in its search list. 127.0.0.11 answers too.
+  where: {scenario: names, aspect: 'resolv.conf (nameserver|search|options)'}

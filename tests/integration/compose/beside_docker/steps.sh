@@ -6,7 +6,7 @@ compose() { $COMPOSE "$@"; }
 logs() { compose logs --no-color "$@"; }
 
 # Prints each container's service, state and exit code, as `SERVICE: STATE CODE`.
-states() { compose ps --all --format json "$@" | "$PYTHON" -c '
+states() { compose ps --all --format json "$@" | "$PYTHON" -I -S -c '
 import json, sys
 for row in sorted(map(json.loads, sys.stdin), key=lambda row: row["Service"]):
     print("{Service}: {State} {ExitCode} {Health}".format(**row))'; }

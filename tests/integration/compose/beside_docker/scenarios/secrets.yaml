@@ -39,6 +39,7 @@ files:
         user: redis
         secrets: [private, group, folder, token, {source: token, target: /etc/app/token, mode: 0400}]
         configs: [inline, public, script]
+      waits: {image: probe, init: true, command: sleep 1d, configs: [public], profiles: [later]}
       replaces:
         image: probe
         command: [sh, -c, 'echo more >>/inline; cat /inline; mv /inline /moved 2>/dev/null; echo "rename: $$?"']
@@ -57,3 +58,9 @@ files:
 steps:
   up: compose up >/dev/null
   probe: logs
+  edit the source: |
+    compose up -d waits
+    echo edited >public.txt
+    inside waits 'echo at once: $(cat /public)'
+    compose up -d waits
+    inside waits 'echo after up: $(cat /public)'
