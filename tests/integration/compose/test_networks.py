@@ -212,9 +212,9 @@ async def test_only_published_ports_lead_into_another_network(site, shop):
     await until(lambda: reached("exec -n default plain --", near, far, vault), lambda found: len(found) == 3)
     await until(lambda: reached(client, f"{node}:8041", f"{node}:8042"), lambda found: len(found) == 2)
     await until(lambda: reached("compose exec -T edge", app))
-    await until(lambda: reached(client, "db"))
-    assert await reached(client, near, far, app, vault, "db") == {"main"}
-    assert await reached("compose run -T --rm --no-deps client", near, far, app, vault, "sql") == {"main"}
+    assert await until(lambda: reached(client, near, far, app, vault, "db")) == {"main"}
+    one_off = "compose run -T --rm --no-deps client"
+    assert await until(lambda: reached(one_off, near, far, app, vault, "sql")) == {"main"}
     assert (await shop.type("can-reach shop/deploy/client blog/deploy/far 80", code=1)).out.startswith("no")
 
     deleted = delete_compose_tables()
