@@ -27,6 +27,8 @@ os.environ["ORCHESTRA_CONFIG"] = "/nonexistent/orchestra.yaml"
 os.environ.pop("ORCHESTRA_SERVER", None)
 # No such folder can exist, so a test of `up -d` or `down` has to name its own.
 os.environ["ORCHESTRA_STATE_DIR"] = "/dev/null/orchestra"
+# Nor does such a socket, so that no command asks the machine's Docker. A test of Docker names its own engine.
+os.environ["DOCKER_HOST"] = "unix:///dev/null/docker.sock"
 # No master that a test starts may call Let's Encrypt. A test of ACME names its own authority.
 os.environ["ORCHESTRA_ACME_DIRECTORY"] = "off"
 # Pods that run `python3` get this interpreter, not the wrapper of a version manager, which takes 0.2 s to start.

@@ -989,6 +989,11 @@ sections:
       by: "`orchestra compose`"
       means: Identifies the volume or bind mount of the Compose file for which the claim stands.
       see: reference/compose.md
+    orchestra.dev/compose-copied-from:
+      where: annotation of a PersistentVolumeClaim
+      by: "`orchestra compose migrate`"
+      means: The data comes from Docker. The value tells whether Docker has started the project again since.
+      see: getting-started/from-compose.md#moving-over-from-docker
     orchestra.dev/compose-volume-name:
       where: annotation of a PersistentVolumeClaim
       by: "`orchestra compose`"

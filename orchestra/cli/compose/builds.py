@@ -177,6 +177,7 @@ class Builds:
 
 
 def stored_name(name: str) -> Reference:
+    """Returns the name that an image of a Compose file has in the masters' registry."""
     reference = name_in_masters_registry(parse_reference(name))
     return reference._replace(tag=reference.tag or "latest", digest="")
 

@@ -361,6 +361,17 @@ _SUBCOMMANDS: Final = (
             _switch("with-dependencies", "Also build the services that these depend on."),
         ),
     ),
+    _subcommand(
+        "migrate",
+        "data.migrate",
+        "Move the project over from Docker: stop it there, copy its volumes and images, and start it here.",
+        (_DRY_RUN,),
+        """
+        # As root, the copies also keep ACLs and extended attributes
+        sudo orchestra compose migrate
+        """,
+        usage="[options]",
+    ),
     _CONFIG,
     _subcommand(
         "manifests",

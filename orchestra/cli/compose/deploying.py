@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -16,6 +16,7 @@ from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, 
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control.updates import StartPolicy, Steps, plan_steps
 from orchestra.cli.compose.control.watching import send
+from orchestra.cli.compose.data import noticing
 from orchestra.cli.compose.data.foreign_claims import read_foreign_claims
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images
@@ -58,6 +59,13 @@ _STALE_SECONDS: Final = 1.0
 _CONCURRENT_WRITES_MAX: Final = 16
 
 
+class FromDocker(NamedTuple):
+    """What `compose migrate` brings along, as `references` and `imported_volumes` of `Target`."""
+
+    references: Mapping[str, str] = {}
+    volumes: Collection[str] = ()
+
+
 class UpdateOptions(NamedTuple):
     """What an update does besides applying the objects. `plan_update` describes the fields."""
 
@@ -74,6 +82,7 @@ class UpdateOptions(NamedTuple):
     replaces_changed: bool = True
     # As in `convert`.
     validates: bool = True
+    from_docker: FromDocker | None = None
 
 
 class Change(NamedTuple):
@@ -265,6 +274,19 @@ async def apply_object(client: "Client", obj: ApiObject) -> ApiObject:
     return await client.server_apply(obj, force=True, field_manager=FIELD_MANAGER)
 
 
+async def read_facts(deployed: DeployedProject, project: Project, options: UpdateOptions) -> Target:
+    """Returns the target of an update, without the facts about images. Raises: ApiError."""
+    target = await read_target(deployed)
+    imported = options.from_docker or FromDocker()
+    return replace(
+        target,
+        foreign_claims=await read_foreign_claims(deployed, project, target),
+        reuses_data=options.reuses_data,
+        references=imported.references,
+        imported_volumes=imported.volumes,
+    )
+
+
 async def prepare(
     session: Session,
     client: "Client",
@@ -281,8 +303,7 @@ async def prepare(
     """
     deployed = DeployedProject(client, project.name, namespace_for(session, project.name))
     read_at = time.monotonic()
-    target = replace(await read_target(deployed), reuses_data=options.reuses_data)
-    target = replace(target, foreign_claims=await read_foreign_claims(deployed, project, target))
+    target = await read_facts(deployed, project, options)
     if target.nodes and not any(map(is_ready, target.nodes)):
         raise OrchestraError("no node of the cluster is ready: see `orchestra status`")
     # This spares the user a long build before an error. The port of a host name may still come from an image.
@@ -291,6 +312,10 @@ async def prepare(
     # Services that share a pod are applied together.
     labels = {first.services[name].label for name in services}
     affected = [name for name, each in first.services.items() if not services or each.label in labels]
+    if options.from_docker is None:
+        noticing.check_no_unfinished_copy(deployed, target)
+    if options.from_docker is None and options.starts:
+        await noticing.check_folders(session, deployed, project, first.objects_for(affected))
     try:
         target = await provide_images(
             session, deployed, project, target, affected, images, progress, options.recreated
@@ -306,6 +331,8 @@ async def prepare(
     _raise_errors(notes)
     session.warn_all(map(str, notes))
     update = Update(deployed, target, conversion, affected if services else (), options, read_at, renewed)
+    if options.from_docker is None:
+        await noticing.report_volumes(session, project, target, update.objects)
     plan = update.plan(target.existing or ())
     if plan.conflicts:
         raise Reported([*(f"error: {each}" for each in plan.conflicts), "Nothing was changed."])

@@ -111,6 +111,10 @@ class _Provider:
         self._stored_references = set(self._references.values())
         planned = Context(self._project, replace(self._target, references=self._references))
         images = {name: choose_image(planned, name) for name in services}
+        copies = self._nodes.copies()
+        # After `down`, a project that has moved from Docker still has the images that it ran there.
+        self._references |= {service: copies[name] for service, name in images.items() if name in copies}
+        images = {service: copies.get(name, name) for service, name in images.items()}
         if self._nodes.nodes:
             try:
                 await self._provide_all(images)
@@ -120,6 +124,11 @@ class _Provider:
             self._warn_of_unknown_images("you may not list the nodes, or none is ready")
         # An update of some services keeps the record, from which the next one would take the older image.
         await self._nodes.record_digests(self._newer_digests)
+        if not self._policy.is_dry_run:
+            pulled = {image_name(self._project, service) for service in self._digests}
+            await self._nodes.record_copies(
+                {name: each for name, each in copies.items() if name not in pulled}
+            )
         target = replace(self._target, references=self._references, images=self._facts)
         return pin_images(self._project, target, self._digests, recreated)
 

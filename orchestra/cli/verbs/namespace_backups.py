@@ -9,6 +9,8 @@ import contextlib
 from collections.abc import Awaitable, Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError
+from orchestra.cli.resources.claim_filling import provision
+from orchestra.cli.resources.volume_tasks import ClaimedVolume
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
 from orchestra.cli.verbs.restic_backups import check_restic
@@ -17,7 +19,6 @@ from orchestra.cli.verbs.restored_objects import RestoredObjects, restore_manage
 from orchestra.cli.verbs.saved_sources import SavedSources
 from orchestra.cli.verbs.stored_backups import LocalBackup
 from orchestra.cli.verbs.volume_backups import stored_objects
-from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.stored_objects import StoredObjects
@@ -264,7 +265,7 @@ class _NamespaceRestore:
         if not is_unfinished and not session.options.overwrite:
             self._keep(planned)
             return
-        volume = await restored_claims.provision(claim, node)
+        volume = await provision(claim, node)
         await restored_claims.restore_settings(claim, self._stored, saved)
         node = session.options.to or volumes.node_of(volume)
         data = self._volumes[saved]

@@ -1,23 +1,15 @@
-"""Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary.
+"""Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary."""
 
-The data is sent to a node as a temporary snapshot of the claim's volume, and then restored like any other.
-So the volume changes atomically, and its previous data is kept as another snapshot.
-"""
-
-import asyncio
-import secrets
-import time
-from collections.abc import Mapping, Sequence
-from typing import Final
+from collections.abc import Sequence
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
+from orchestra.cli.resources.claim_filling import fill
+from orchestra.cli.resources.volume_tasks import ClaimedVolume
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.restic_backups import open_repository
 from orchestra.cli.verbs.restored_objects import restore_managers
 from orchestra.cli.verbs.saved_sources import full_copy, warn_of_flaws
 from orchestra.cli.verbs.stored_backups import LocalBackup
-from orchestra.cli.verbs.volume_tasks import ClaimedVolume
-from orchestra.client.waiting.watches import watch_object_until
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.master.backups import namespace_plan
@@ -33,15 +25,10 @@ from orchestra.objects.kinds import (
     POD,
     STORAGE_CLASS,
 )
-from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume
-from orchestra.objects.volumes.copies import Copies, Copy
 from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
-
-# How long a claim may take to get its volume, unless --timeout is set.
-_PROVISIONING_SECONDS: Final = 300
 
 
 async def create_namespace(session: Session, stored: StoredObjects, old_name: str, name: str) -> bool:
@@ -107,47 +94,6 @@ async def create_claim(session: Session, stored: StoredObjects, claim: storage.P
             f"After the restore, run: orchestra volume convert -n {metadata.namespace} {metadata.name}"
         )
     return True
-
-
-async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume:
-    """Returns a claim's volume. A claim that has none first gets an empty one on `node`.
-
-    No pod starts with such a new volume until `restore_data` has filled it.
-    """
-    client = claim.session.client
-    found = await client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
-    if found.spec.volumeName:
-        return await claim.fetch()
-    classes = (await client.list(STORAGE_CLASS)).items
-    name = volumes.storage_class_name_of(found)
-    if any(each.metadata.name == name and each.provisioner != volumes.PROVISIONER for each in classes):
-        raise OrchestraError(f'its storageclass "{name}" does not have the provisioner {volumes.PROVISIONER}')
-    annotations = {volumes.RESTORING: volumes.AWAITS_DATA}
-    if volumes.SELECTED_NODE not in found.metadata.annotations:
-        await _check_node(claim.session, node)
-        # The scheduler sets this annotation when it has chosen the node of the claim's first pod.
-        annotations[volumes.SELECTED_NODE] = node
-    await _annotate(claim, annotations)
-    try:
-        async with asyncio.timeout(claim.session.options.timeout or _PROVISIONING_SECONDS):
-            await watch_object_until(
-                client,
-                PERSISTENT_VOLUME_CLAIM,
-                claim.namespace,
-                claim.name,
-                lambda each: each is None or bool(each.spec.volumeName),
-            )
-            await watch_object_until(
-                client,
-                PERSISTENT_VOLUME,
-                "",
-                (await claim.fetch()).metadata.name,
-                lambda each: each is None or volumes.PROVIDED in each.metadata.annotations,
-            )
-    except TimeoutError:
-        advice = f"orchestra describe pvc {claim.name} -n {claim.namespace}"
-        raise OrchestraError(f"it has got no volume: `{advice}` says why") from None
-    return await claim.fetch()
 
 
 async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume) -> None:
@@ -220,19 +166,6 @@ async def _free_volume(
     return ""
 
 
-async def _annotate(claim: ClaimedVolume, annotations: Mapping[str, str | None]) -> None:
-    """Sets a claim's annotations, and removes those whose value is None."""
-    patch = {"metadata": {"annotations": annotations}}
-    await claim.session.client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
-
-
-async def _check_node(session: Session, node: str) -> None:
-    if not node:
-        raise OrchestraError("no ready node can run its pods: name one with --to")
-    # Fails if there is no such node.
-    await session.client.get(NODE, "", node)
-
-
 async def restore_data(
     claim: ClaimedVolume,
     backup: LocalBackup,
@@ -243,51 +176,18 @@ async def restore_data(
     is_new: bool,
     next_state: str | None = None,
 ) -> None:
-    """Replaces the data of a claim's volume, on `node`, and lets the pods start that have waited for it.
-
-    `is_new` means that this command has created the claim. If the claim has waited for its data, its
-    annotation RESTORING gets the value `next_state`, or is removed if that is None.
-    """
+    """Fills a claim's volume with its data from a backup. `fill` describes the other arguments."""
     session = claim.session
-    await _check_node(session, node)
-    warn_of_flaws(session, saved, data)
-    name = f"from-backup-{secrets.token_hex(4)}"
-    # Masters and agents before 0.6 ignore the annotation RESTORING, so a pod may have used a new volume.
-    was_unused = is_new and not await _has_scheduled_pods(claim)
 
-    def add_snapshot(copies: Copies) -> None:
-        # This path is relative to the volume's own folder on the node.
-        folder = record.SINGLE_USE_PREFIX + name
-        copies.snapshots.append(Copy(name=name, node=node, folder=folder, time=int(time.time())))
-
-    # The server looks up the snapshot's node and folder in the record.
-    volume_name, _ = await claim.update_record(add_snapshot)
-    try:
+    async def send(volume: str, snapshot: str) -> None:
+        warn_of_flaws(session, saved, data)
         if data.reference is None:
-            await session.client.put_volume(volume_name, name, full_copy(backup, saved))
+            await session.client.put_volume(volume, snapshot, full_copy(backup, saved))
         else:
             async with open_repository(session, backup, data.reference.repository) as repository:
-                target = VolumeInput(volume=volume_name, snapshot=name)
+                target = VolumeInput(volume=volume, snapshot=snapshot)
                 await repository.restore_on_node(session.client, target, data.reference)
-        was_unused = was_unused and not await _has_scheduled_pods(claim)
-        volume_name, task = await claim.request_task(record.RESTORE, node, name)
-        ended = await claim.follow(volume_name, task, quietly=True)
-        if ended.failed:
-            raise OrchestraError(ended.message)
-    finally:
-        await claim.update_record(lambda copies: copies.drop_snapshot(name))
-    restored = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
-    if volumes.why_awaits_data(restored):
-        await _annotate(claim, {volumes.RESTORING: next_state})
-    # The controller gives this name to the snapshot with the data that it has replaced.
-    previous = f"before-restore-{task.id}"
-    if was_unused:
-        await claim.update_record(lambda copies: copies.drop_snapshot(previous))
-    is_kept = record.read_copies(await claim.fetch()).named(previous) is not None
-    kept = f"; its previous data is the snapshot {previous}" if is_kept else ""
+
+    previous = await fill(claim, node, send, is_new=is_new, next_state=next_state)
+    kept = f"; its previous data is the snapshot {previous}" if previous else ""
     session.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")
-
-
-async def _has_scheduled_pods(claim: ClaimedVolume) -> bool:
-    pods = (await claim.session.client.list(POD, claim.namespace)).items
-    return any(pod.spec.nodeName and claim.name in volumes.claim_names(pod) for pod in pods)

@@ -14,8 +14,8 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.resources.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns

@@ -4,13 +4,14 @@ import asyncio
 from collections.abc import Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError, UsageError
+from orchestra.cli.resources.claim_filling import provision
+from orchestra.cli.resources.volume_tasks import ClaimedVolume
 from orchestra.cli.session import Session
 from orchestra.cli.verbs import restored_claims
 from orchestra.cli.verbs.restic_backups import check_restic, key_file_of, open_repository
 from orchestra.cli.verbs.restored_folders import FolderRestore
 from orchestra.cli.verbs.saved_sources import NO_VOLUMES, SavedSources
 from orchestra.cli.verbs.stored_backups import LocalBackup
-from orchestra.cli.verbs.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import new_nodes
 from orchestra.master.backups.namespace_plan import without_assigned_fields
 from orchestra.master.backups.restic.layout import VolumeInBackup
@@ -144,7 +145,7 @@ async def _volume_for(
         assert isinstance(new, storage.PersistentVolumeClaim)
         is_new = await restored_claims.create_claim(session, stored, new)
     nodes = await restored_claims.nodes_for(session, stored, [saved])
-    volume = await restored_claims.provision(claim, nodes[saved])
+    volume = await provision(claim, nodes[saved])
     await restored_claims.restore_settings(claim, stored, saved)
     return volume, is_new
 

@@ -98,6 +98,12 @@ def is_on_every_machine(path: str) -> bool:
     return _ON_EVERY_MACHINE.fullmatch(path) is not None
 
 
+def looks_like_data(source: str, target: str) -> bool:
+    """Whether a folder that a container writes to probably holds the program's state."""
+    has_data_name = any(_DATA_NAME.fullmatch(posixpath.basename(path)) for path in (source, target))
+    return has_data_name or _DATA_TARGET.fullmatch(target) is not None
+
+
 def source_name(project: Project, source: str) -> str:
     """Returns a source in a form that is the same on every machine: `./data`, `../data`, `~/a` or `/mnt`."""
     path = source.replace("\\", "/") if not source.startswith("/") else source
@@ -358,6 +364,8 @@ class Binds:
         if identity in self._claims.stored:
             suffix = "" if is_pasted else ", and not on this machine"
             context.info(mount.path, f"{name} is in the claim {claim}{suffix}")
+        elif identity in context.target.imported_volumes:
+            context.info(mount.path, f"{name} is copied into the claim {claim}")
         elif is_pasted:
             message = (
                 f"{name} becomes the PersistentVolumeClaim {claim}, which starts empty, because a pasted "
@@ -407,10 +415,7 @@ class Binds:
             return True
         if any(_DATA_FILE.fullmatch(posixpath.basename(file.path)) for file in content.files):
             return False
-        return not content.is_folder or not (
-            any(_DATA_TARGET.fullmatch(target) for target in targets)
-            or any(_DATA_NAME.fullmatch(posixpath.basename(path)) for path in (name, *targets))
-        )
+        return not content.is_folder or not any(looks_like_data(name, target) for target in targets)
 
     def _is_file(self, name: str) -> bool:
         """Whether a source is something other than a folder. For a missing source, its name decides."""

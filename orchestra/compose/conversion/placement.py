@@ -247,11 +247,11 @@ def _choose_node(
     # A Compose file is written for one machine, so its absolute paths probably belong together.
     preferred += [node for pin in locations.pins for node in pin.location.nodes]
     preferred += [node for location in locations.stored for node in location.nodes]
-    usable = [node.metadata.name for node in context.target.nodes if _takes_new_pods(node)]
+    usable = [node.metadata.name for node in context.target.nodes if takes_new_pods(node)]
     return next(node for node in (*preferred, *sorted(usable), *sorted(candidates)) if node in candidates)
 
 
-def _takes_new_pods(node: core.Node) -> bool:
+def takes_new_pods(node: core.Node) -> bool:
     is_ready = any((each.type, each.status) == ("Ready", "True") for each in node.status.conditions)
     is_tainted = any(taint.effect != "PreferNoSchedule" for taint in node.spec.taints)
     return is_ready and not is_tainted and not node.spec.unschedulable

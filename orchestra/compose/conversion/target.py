@@ -96,7 +96,8 @@ class Target:
     existing: Sequence[ApiObject] | None = None
     # Those that have the name of one of the project's volumes, or None if the caller cannot look for them.
     foreign_claims: Sequence[ForeignClaim] | None = ()
-    # The names of the external volumes that the caller is about to fill, so that their claims are created.
+    # The data that the caller is about to copy into new claims: the names of volumes, even of external ones,
+    # and the identities of folders.
     imported_volumes: Collection[str] = ()
     # None if the project has no files, like a text that is pasted into the dashboard.
     files: Files | None = None

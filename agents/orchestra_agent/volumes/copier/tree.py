@@ -275,9 +275,18 @@ def comparison_key(entry: Entry) -> bytes:
 
 def checksum(tree: Tree) -> str:
     """Returns a SHA-256 of all entries of a tree. It covers file contents through the entries' hashes."""
+    return checksum_of_digests({path: entry_digest(entry) for path, entry in tree.items()})
+
+
+def entry_digest(entry: Entry) -> bytes:
+    return hashlib.sha256(comparison_key(_with_clamped_mtime(entry))).digest()
+
+
+def checksum_of_digests(digests: Mapping[bytes, bytes]) -> str:
+    """Returns the `checksum` of a tree from the `entry_digest` of each path."""
     total = hashlib.sha256()
-    for path in sorted(tree):
-        total.update(hashlib.sha256(comparison_key(_with_clamped_mtime(tree[path]))).digest())
+    for path in sorted(digests):
+        total.update(digests[path])
     return total.hexdigest()
 
 

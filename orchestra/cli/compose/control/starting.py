@@ -10,6 +10,7 @@ from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control import watching
 from orchestra.cli.compose.control.stopping import grace_seconds_of
 from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, key_of, send
+from orchestra.cli.compose.data.noticing import check_folders
 from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
 from orchestra.cli.compose.startup import Expectations, dependencies_of, describe_exit
 from orchestra.cli.compose.waiting import wait_for_services
@@ -45,6 +46,7 @@ async def run_start(session: Session) -> int:
             for each in needed
             if each and each.metadata.name not in names and not workloads.has_succeeded(each)
         ]
+    await check_folders(session, deployed, project, [each.workload for each in selected])
     async with removing_predecessors(deployed, is_needed=any(workloads.is_finished(w) for w, _ in selected)):
         await start(deployed, snapshot, selected)
         await wait_for_services(
@@ -144,6 +146,7 @@ async def run_restart(session: Session) -> int:
         services = with_restarted_dependents(project, services)
     snapshot = await watching.read_snapshot(deployed)
     selected = _select(deployed, snapshot, services)
+    await check_folders(session, deployed, project, [each.workload for each in selected])
     progress = progress_of(session)
     containers = snapshot.containers(services)
     running = [each for each in containers if each.state in ("running", "paused", "restarting")]

@@ -9,6 +9,7 @@ from orchestra.control.controllers.storage.plans.claims import ClaimObserved, pl
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED, plan_volume
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.matching import default_class, mismatch
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta
@@ -153,3 +154,19 @@ def test_a_node_reports_only_what_it_was_asked_for(node: str, report: dict[str, 
     before = copy_of(found)
     assert not apply_report(node, wire.VolumeReport(**report), found)
     assert found == before
+
+
+def test_shared_data_is_erased_only_after_its_last_link() -> None:
+    source = _provisioned({CLAIM_DELETED: "u/c"})
+    for _ in range(2):
+        source = plan_volume(source, None, ["n1"], 0, linked_claims=["backup/data"]).obj
+    assert (source.status.phase, links.sharing_claims(source)) == ("Released", ["backup/data"])
+    assert plan_volume(source, None, ["n1"], 0, linked_claims=["backup/data"]).verb == ""
+
+    link = links.new_link(source)
+    assert plan_volume(link, None, [], 0).verb != "delete"
+    link.spec.claimRef.uid = "gone"
+    assert plan_volume(link, None, [], 0).verb == "delete"
+    for _ in range(2):
+        source = plan_volume(source, None, ["n1"], 0).obj
+    assert volumes.is_marked_for_erasure(source)

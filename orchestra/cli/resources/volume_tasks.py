@@ -45,6 +45,11 @@ class ClaimedVolume:
     namespace: str
     name: str
 
+    @property
+    def timeout_seconds(self) -> float:
+        """The value of --timeout, or 0 if the command has no such flag."""
+        return getattr(self.session.options, "timeout", 0)
+
     async def fetch(self) -> storage.PersistentVolume:
         """Fetches the claim's PersistentVolume, which must be one that Orchestra has provisioned."""
         client = self.session.client
@@ -125,7 +130,7 @@ class ClaimedVolume:
             return False
 
         try:
-            async with asyncio.timeout(session.options.timeout or None):
+            async with asyncio.timeout(self.timeout_seconds or None):
                 found = await watch_object_until(session.client, PERSISTENT_VOLUME, "", volume, has_ended)
         except TimeoutError:
             raise OrchestraError(
