@@ -86,6 +86,8 @@ COPY_NODES: Final = "orchestra.dev/copy-nodes"
 # A mirrored volume's record (see `mirrors`), and the nodes that it names, in the same form as COPY_NODES.
 MIRROR: Final = "orchestra.dev/mirror"
 MIRROR_NODES: Final = "orchestra.dev/mirror-nodes"
+# On a link (see `links`): the name of its source.
+LINK_TO: Final = "orchestra.dev/link-to"
 # If the value is the volume's own uid, the holders erase the volume. A volume that is recreated from a saved
 # manifest has another uid, and so is not erased.
 ERASE: Final = "orchestra.dev/erase"
@@ -190,6 +192,11 @@ def is_provisioned(volume: storage.PersistentVolume) -> bool:
     """Whether the built-in provisioner created the volume. Orchestra never erases any other volume."""
     is_in_home = data_path(volume).endswith(f"/{volume.metadata.name}/{DATA_FOLDER}")
     return is_in_home and volume.metadata.annotations.get(PROVISIONED_BY) == PROVISIONER
+
+
+def link_source(volume: storage.PersistentVolume) -> str:
+    """Returns the name of a link's source, or "" if the volume is no link."""
+    return "" if is_provisioned(volume) else volume.metadata.annotations.get(LINK_TO, "")
 
 
 def is_mirrored(volume: storage.PersistentVolume) -> bool:

@@ -5,7 +5,6 @@ import re
 from typing import Final
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import links
 from orchestra.pb import core, storage
 
 _NEVER_DATA: Final = re.compile(r"/|/(dev|proc|sys|var/run|run(?!/media/))(/.*)?|.*\.sock(et)?", re.S)
@@ -33,7 +32,7 @@ def host_path_of(source: core.HostPathVolumeSource) -> str:
 def path_of_volume(volume: storage.PersistentVolume) -> str:
     """Like `host_path_of`, for a `hostPath` or `local` volume that Orchestra has not provisioned."""
     source = volume.spec.persistentVolumeSource
-    if volumes.is_provisioned(volume) or links.source_name(volume) or volume.spec.volumeMode == "Block":
+    if volumes.is_provisioned(volume) or volumes.link_source(volume) or volume.spec.volumeMode == "Block":
         return ""
     return host_path_of(source.hostPath) or host_path_of(core.HostPathVolumeSource(path=source.local.path))
 

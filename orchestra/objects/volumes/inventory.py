@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import Kind, ObjectT
-from orchestra.objects.volumes import backups, host_paths, links
+from orchestra.objects.volumes import backups, host_paths
 from orchestra.objects.volumes.backups import DataSource, SavedVolume
 from orchestra.objects.volumes.dumps import dump_sources
 from orchestra.objects.volumes.folders import HOSTNAME_LABEL, PROJECT_LABEL, UNKNOWN_NODE, folder_sources
@@ -121,8 +121,8 @@ def _why_not_saved(volume: storage.PersistentVolume, settings: Mapping[str, str]
         return f"the CSI driver {source.csi.driver} stores it: {_USE_A_DUMP}"
     if source.HasField("nfs"):
         return f"it is on the NFS server {source.nfs.server}: {_USE_A_DUMP}"
-    if links.source_name(volume):
-        return f"it only shares the files of the volume {links.source_name(volume)}"
+    if volumes.link_source(volume):
+        return f"it only shares the files of the volume {volumes.link_source(volume)}"
     if not host_paths.path_of_volume(volume):
         return f"it is on a device or in other storage: {_USE_A_DUMP}"
     if not backups.choice_of(settings):

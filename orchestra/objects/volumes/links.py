@@ -11,15 +11,8 @@ from typing import Final
 from orchestra.objects import volumes
 from orchestra.pb import storage
 
-# On a link: the name of its source.
-LINK_TO: Final = "orchestra.dev/link-to"
 # On a source: the claims of its links, as NAMESPACE/NAME, sorted and separated by commas.
 SHARED_WITH: Final = "orchestra.dev/shared-with"
-
-
-def source_name(volume: storage.PersistentVolume) -> str:
-    """Returns the name of a link's source, or "" if the volume is no link."""
-    return "" if volumes.is_provisioned(volume) else volume.metadata.annotations.get(LINK_TO, "")
 
 
 def sharing_claims(volume: storage.PersistentVolume) -> list[str]:
@@ -29,7 +22,7 @@ def sharing_claims(volume: storage.PersistentVolume) -> list[str]:
 
 def node_of(volume: storage.PersistentVolume) -> str:
     """Returns the node of a link or of a provisioned volume, or "" for other volumes."""
-    if not source_name(volume):
+    if not volumes.link_source(volume):
         return volumes.node_of(volume)
     terms = volume.spec.nodeAffinity.required.nodeSelectorTerms
     return next((name for term in terms for field in term.matchFields for name in field.values), "")
@@ -38,7 +31,7 @@ def node_of(volume: storage.PersistentVolume) -> str:
 def new_link(original: storage.PersistentVolume) -> storage.PersistentVolume:
     """Returns a link to the data of a provisioned volume or of another link. It lacks a name and a claim."""
     link = storage.PersistentVolume()
-    link.metadata.annotations[LINK_TO] = source_name(original) or original.metadata.name
+    link.metadata.annotations[volumes.LINK_TO] = volumes.link_source(original) or original.metadata.name
     link.spec.capacity["storage"].CopyFrom(original.spec.capacity["storage"])
     link.spec.accessModes.append("ReadWriteOnce")
     link.spec.persistentVolumeReclaimPolicy = "Retain"

@@ -14,7 +14,6 @@ from pathlib import Path
 from orchestra.aio.actor import OnDemand
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
-from orchestra.objects.volumes import links
 from orchestra.objects.volumes.csi import is_csi
 from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
@@ -200,7 +199,7 @@ class PersistentVolumes:
         `name` is the volume's name in the pod's spec.volumes.
         """
         source = volume.spec.persistentVolumeSource
-        if volumes.is_provisioned(volume) or links.source_name(volume):
+        if volumes.is_provisioned(volume) or volumes.link_source(volume):
             return self._visible(existing_data(self._directory.data_dir, volume))
         if source.HasField("nfs"):
             return self._mount(volume, name)

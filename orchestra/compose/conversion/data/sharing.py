@@ -124,7 +124,9 @@ class SharedVolume:
         name = claim.metadata.name
         # The link of a deleted claim may still exist, and so may one that an interrupted command has left.
         unused = (each for each in _links_for(context, name) if not each.spec.claimRef.uid)
-        left = [each.metadata.name for each in unused if links.source_name(each) == links.source_name(link)]
+        left = [
+            each.metadata.name for each in unused if volumes.link_source(each) == volumes.link_source(link)
+        ]
         link.metadata.name = min(left, default=LINK_PREFIX + digest(f"{context.target.salt} {name}", 20))
         link.metadata.labels[NAMESPACE_LABEL] = context.namespace
         link.spec.claimRef.namespace = context.namespace
@@ -147,7 +149,7 @@ def _links_for(context: Context, claim: str) -> list[storage.PersistentVolume]:
         obj
         for obj in objects
         if isinstance(obj, storage.PersistentVolume)
-        and links.source_name(obj)
+        and volumes.link_source(obj)
         and (obj.spec.claimRef.namespace, obj.spec.claimRef.name) == (context.namespace, claim)
     ]
 
@@ -157,7 +159,7 @@ def _data_of(foreign: ForeignClaim) -> str:
     metadata = foreign.claim.metadata
     if foreign.volume is None:
         return f"{metadata.namespace}/{metadata.name}"
-    return links.source_name(foreign.volume) or foreign.volume.metadata.name
+    return volumes.link_source(foreign.volume) or foreign.volume.metadata.name
 
 
 def _holders(foreign: Sequence[ForeignClaim]) -> str:

@@ -29,7 +29,6 @@ from orchestra.objects.kinds import (
     Kind,
     ObjectT,
 )
-from orchestra.objects.volumes import links
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, default_class, reservation_key
 from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.snapshots import source_of
@@ -59,7 +58,7 @@ class BinderReconciler:
         self._nodes = context.informers.of(NODE)
         self.informers = (*caches.informers, self._nodes)
         caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
-        caches.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [links.source_name(volume)])))
+        caches.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [volumes.link_source(volume)])))
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
         caches.volumes.subscribe(self._volume_changed)
@@ -100,8 +99,8 @@ class BinderReconciler:
         self._enqueue([volume, *self._caches.claims_for(volume.metadata.name)])
         if old is not None and source_of(old):
             self.queue.add(("", source_of(old)))
-        if links.source_name(volume):
-            self.queue.add(("", links.source_name(volume)))
+        if volumes.link_source(volume):
+            self.queue.add(("", volumes.link_source(volume)))
         if volume.spec.claimRef.name:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
         elif new is not None:

@@ -148,7 +148,7 @@ def test_a_volume_of_the_same_name_gets_a_link_once():
     other = [deployed_claim()]
     first = run(PHOTOS, foreign_claims=other)
     [link] = first.all("PersistentVolume").values()
-    assert (links.source_name(link), links.node_of(link)) == ("pv-gallery", "n2")
+    assert (volumes.link_source(link), links.node_of(link)) == ("pv-gallery", "n2")
     for foreign in (other, None):
         again = run(PHOTOS, after=first, foreign_claims=foreign)
         assert again.all("PersistentVolumeClaim")["photos"].spec.volumeName == link.metadata.name

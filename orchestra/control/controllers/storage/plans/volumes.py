@@ -82,7 +82,7 @@ def plan_volume(
         return BinderStep(
             "update", shared if linked_claims else without_annotations(volume, links.SHARED_WITH)
         )
-    if links.source_name(volume) and claim is None and volume.spec.claimRef.uid and not is_deleted:
+    if volumes.link_source(volume) and claim is None and volume.spec.claimRef.uid and not is_deleted:
         return BinderStep("delete", volume)
     if claim is None and has_delete_policy and is_erasing_allowed(volume):
         if linked_claims and not volumes.is_marked_for_erasure(volume):
