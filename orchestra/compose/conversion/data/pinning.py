@@ -28,18 +28,18 @@ def pin_images(
     recreated: the services whose containers are replaced in any case.
     """
     context = Context(project, target)
-    pinned = {service: f"{image_name(project, service)}@{digest}" for service, digest in digests.items()}
     tags = {
         service: image_name(project, service)
         for service, digest in digests.items()
         if service not in recreated and _runs_by_tag(context, service, digest)
     }
-    facts = {
-        tags[service]: target.images[pinned[service]] for service in tags if pinned[service] in target.images
-    }
-    target = replace(
-        target, references={**target.references, **pinned, **tags}, images={**target.images, **facts}
-    )
+    pinned = {service: _pinned_reference(context, service, digest) for service, digest in digests.items()}
+    facts = dict(target.images)
+    for service, reference in (*pinned.items(), *tags.items()):
+        known = target.images.get(f"{image_name(project, service)}@{digests[service]}")
+        if known is not None:
+            facts[reference] = known
+    target = replace(target, references={**target.references, **pinned, **tags}, images=facts)
     if not tags:
         return target
     trial = convert(project, target, validates=False)
@@ -55,6 +55,15 @@ def pin_images(
         if (trial.services[name].kind, trial.services[name].workload) in changed
     }
     return replace(target, references={**target.references, **late})
+
+
+def _pinned_reference(context: Context, service: str, digest: str) -> str:
+    """Returns a reference with this digest. A deployed one stays, even if it spells the name differently."""
+    name = image_name(context.project, service)
+    deployed = context.deployed_container(service)
+    if deployed is not None and deployed[1] == name and deployed[0].image.endswith(f"@{digest}"):
+        return deployed[0].image
+    return f"{name}@{digest}"
 
 
 def _runs_by_tag(context: Context, service: str, digest: str) -> bool:

@@ -128,6 +128,12 @@ def test_a_service_that_runs_a_bare_tag_is_pinned_when_its_containers_are_replac
         assert (container.image, container.imagePullPolicy) == (f"app@{digest}", "IfNotPresent")
 
 
+def test_another_spelling_of_the_same_digest_replaces_nothing():
+    text = service("restart: always")
+    first = run(text, references={"app": "app:latest@sha256:1"})
+    assert pinned(text, first, "sha256:1").workload("app") == first.workload("app")
+
+
 PHOTOS = service("volumes: ['files:/files']", "volumes: {files: {name: photos}}")
 
 
