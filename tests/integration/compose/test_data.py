@@ -222,7 +222,7 @@ async def test_postgresql_moves_over_from_docker_with_its_rows_its_files_and_its
         else:
             await folder.type(arguments)
     assert state_in_docker("db") == "running,always"
-    assert (await folder.type("compose run --rm -T db printenv PG_VERSION")).out == "17\n"
+    assert (await folder.type("compose run --rm -T db sh -c 'echo $PG_VERSION'")).out == "17\n"
     assert "has data here already" in (await folder.type("compose migrate", code=1)).err
 
 
