@@ -13,11 +13,14 @@ import pytest
 import pytest_asyncio
 
 from orchestra.objects.kinds import POD
+from orchestra_agent.server.docker_socket.connections import CONNECTIONS_MAX
 from scripts.installer.programs import TOOLS
 from tests.docker_engine import docker_engine, needs_docker
 from tests.images import busybox, layer, with_libraries
+from tests.integration.clusters import PATIENT
 from tests.integration.compose.samples import FAILURES
 from tests.integration.compose.site import open_site
+from tests.integration.local_user import User
 from tests.needs import needs, needs_pod_network
 from tests.waiting import DEADLINE_SECONDS, until
 
@@ -137,16 +140,20 @@ class Api:
     def __init__(self, path: Path) -> None:
         self._path = path
 
-    def open(self, target, method="GET"):
-        connection = http.client.HTTPConnection("docker")
-        connection.sock = socket.socket(socket.AF_UNIX)
-        connection.sock.settimeout(DEADLINE_SECONDS)
+    def connect(self):
+        client = socket.socket(socket.AF_UNIX)
         # The whole path is too long for a socket's address.
         folder = os.open(self._path.parent, os.O_PATH)
         try:
-            connection.sock.connect(f"/proc/self/fd/{folder}/{self._path.name}")
+            client.connect(f"/proc/self/fd/{folder}/{self._path.name}")
         finally:
             os.close(folder)
+        client.settimeout(DEADLINE_SECONDS)
+        return client
+
+    def open(self, target, method="GET"):
+        connection = http.client.HTTPConnection("docker")
+        connection.sock = self.connect()
         connection.request(method, target, headers={"Connection": "close"})
         return connection.getresponse()
 
@@ -220,6 +227,16 @@ async def test_a_planted_password_is_in_no_answer(site, shop):
             assert "not available" in api.json(f"/containers/{name}/{refused}", 403)["message"]
     for target in targets:
         assert PASSWORD not in api.text(target), target
+
+
+async def test_a_container_that_opens_too_much_affects_only_itself(site, shop):
+    api = socket_of(site, "edge", "client")
+    assert "bytes of headers" in api.json("/" + "a" * 40_000, 431)["message"]
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(api.connect()) for _ in range(CONNECTIONS_MAX + 1)]
+        assert clients[-1].recv(12) == b"HTTP/1.1 429"
+        assert socket_of(site, "edge", "traefik").text("/_ping") == "OK"
+    await until(lambda: api.text("/_ping"), retry_on=(AssertionError, *FAILURES))
 
 
 async def test_a_limited_user_sees_one_namespace_and_only_while_allowed(site, edge, shop, monkeypatch):
@@ -301,6 +318,24 @@ async def test_the_socket_works_after_a_reboot(site, edge, shop):
     await site.cluster.restart(agent)
     await until_routed("shop.test", "first")
     await until(lambda: docker(edge, "ps"), lambda said: "database" in said.out, retry_on=AssertionError)
+
+
+@pytest.mark.exhaustive
+@needs("newuidmap", "slirp4netns")
+async def test_the_socket_works_on_the_node_of_an_ordinary_user(site, tmp_path):
+    (tmp_path / "compose.yaml").write_text(
+        "name: home\nservices: {client: {image: docker, user: '1000', use_api_socket: true}}"
+    )
+    shutil.copy(site.registry.mirrors, tmp_path / "registries.yaml")
+    user = User(tmp_path, "nobody")
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("ORCHESTRA_SERVER", "XDG_CACHE_HOME"):
+            patch.delenv(name)
+        try:
+            user.type(f"up -d -f compose.yaml --registries={tmp_path / 'registries.yaml'} {PATIENT}")
+            assert user.type("compose exec -T client docker ps --format {{.Names}}") == "home-client-1\n"
+        finally:
+            user.type("down --delete-data")
 
 
 def shape_differences(ours, theirs, path=""):

@@ -13,6 +13,7 @@ import orchestra
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, TooManyRequests, Unavailable
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.isolation import DOCKER_SOCKET
 from orchestra.objects.query_parameters import Query
 from orchestra.pb import api_v1_logs_pb2 as logs
@@ -67,6 +68,7 @@ class Endpoints:
             for each in (*pod.spec.initContainers, *pod.spec.containers)
             if any(mount.name == volume for mount in each.volumeMounts)
         }
+        self._hostname = os.uname().nodename if pod.spec.hostNetwork else hostname_of(pod, DEFAULT_DOMAIN)
         self._node = node
         self._machine = facts.system_info(isolation="")
         self._containers = containers
@@ -115,8 +117,9 @@ class Endpoints:
         return handle
 
     def _find(self, view: ContainerView, reference: str) -> pb.Container:
-        own = (each for each in view.containers.values() if each.pod_uid == self._uid)
-        return view.find(reference, next((each for each in own if each.name_in_pod in self._askers), None))
+        in_pod = (each for each in view.containers.values() if each.pod_uid == self._uid)
+        own = next((each for each in in_pod if each.name_in_pod in self._askers), None)
+        return view.find(reference, own, self._hostname)
 
     async def _matching(self, view: ContainerView, filters: Filters[pb.Container]) -> list[pb.Container]:
         """Returns the containers that pass the filters, the newest first."""
@@ -169,6 +172,7 @@ class Endpoints:
             "Labels": [],
             "ServerVersion": _ENGINE_VERSION,
             "Swarm": {"NodeID": "", "NodeAddr": "", "LocalNodeState": "inactive", "ControlAvailable": False},
+            "Warnings": ["WARNING: This is Orchestra, which serves only the read-only part of Docker's API"],
         }
 
     async def _events(self, reply: Reply, query: Query, _: str) -> None:

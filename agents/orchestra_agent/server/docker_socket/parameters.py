@@ -67,13 +67,17 @@ def _parse_filters(text: str) -> dict[str, Sequence[str]]:
         return {}
     # Clients send the values as a list, or as the keys of an object.
     if not isinstance(given, dict) or not all(
-        isinstance(values, list | dict) and all(isinstance(each, str) for each in values)
-        for values in given.values()
+        isinstance(values, list | dict) and all(map(_is_text, values)) for values in given.values()
     ):
         raise BadRequest('invalid filter: it must be JSON such as {"status":["running"]}')
     if sum(map(len, given.values())) > _VALUES_MAX:
         raise BadRequest(f"invalid filter: it has more than {_VALUES_MAX} values")
     return {key: list(values) for key, values in given.items() if values}
+
+
+def _is_text(value: object) -> bool:
+    # JSON can express a lone surrogate, which protobuf's maps refuse as a key.
+    return isinstance(value, str) and not re.search("[\ud800-\udfff]", value)
 
 
 def matches_pattern(name: str, pattern: str) -> bool:

@@ -42,6 +42,13 @@ class DockerSockets(Branch):
             return
         settings = self._context.settings
         folder = PodDirectory.of(settings.data_dir, pod).volume(name)
+        if (folder / DOCKER_SOCKET_FILE).is_dir():
+            # The containers' layers have a folder as its mount point too, where no file can be mounted.
+            message = (
+                "Docker's socket is an empty folder, because an older agent has started the pod: replace it"
+            )
+            self._context.record(pod, "Warning", "FieldIgnored", message)
+            return
         # Every user in a container may connect, and no other user of the node.
         folder.parent.chmod(_OWNER_ONLY)
         uid = pod.metadata.uid

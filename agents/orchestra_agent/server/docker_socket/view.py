@@ -78,11 +78,11 @@ class ContainerView:
         skipped = len(self._events) - (self.next_event - number)
         return None if skipped < 0 else list(islice(self._events, skipped, None))
 
-    def find(self, reference: str, own: Container | None) -> Container:
+    def find(self, reference: str, own: Container | None, own_hostname: str) -> Container:
         """Returns the container with an ID, a name or a prefix of an ID. Raises: NotFound, BadRequest.
 
-        Under Docker, a container's host name is a prefix of its ID. So the host name of the container that
-        asks, `own`, is accepted too.
+        Under Docker, a container's host name is a prefix of its ID. So the host name of `own`, the
+        container that asks, is accepted too.
         """
         if reference in self.containers:
             return self.containers[reference]
@@ -90,7 +90,7 @@ class ContainerView:
         # Projects in different namespaces may have the same name, and so has a container's replacement.
         if named := [each for each in self.containers.values() if each.name == reference.removeprefix("/")]:
             return min(named, key=lambda each: (each.namespace != own_namespace, each.state == "removing"))
-        if own is not None and reference == own.hostname:
+        if own is not None and reference == own_hostname:
             return own
         match [each for key, each in self.containers.items() if key.startswith(reference)]:
             case []:

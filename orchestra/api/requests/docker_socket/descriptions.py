@@ -1,7 +1,7 @@
 """Describes the pods of Compose projects as Docker's containers. It does no I/O."""
 
 import hashlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.compose.containers import ServiceContainer
@@ -23,8 +23,13 @@ def container_id(pod: core.Pod, name: str) -> str:
     return hashlib.sha256(f"{pod.metadata.uid}/{name}".encode()).hexdigest()
 
 
+def workload_key(labels: Mapping[str, str]) -> tuple[str, str]:
+    """Returns the project and the service in a pod's labels, or in a Service's selector."""
+    return labels.get(PROJECT_LABEL, ""), labels.get(SERVICE_LABEL, "")
+
+
 def describe(container: ServiceContainer, services: Sequence[core.Service]) -> pb.Container:
-    """Returns a container without the details of its image. `services` are those of its namespace."""
+    """Returns a container without the details of its image. `services` publish its pod's ports."""
     pod = container.pod
     spec = container.spec
     details = details_of(pod)
@@ -105,13 +110,7 @@ def _add_network(
     described.networks.extend(details.networks)
     if container.is_running:
         described.addresses.extend(each.ip for each in pod.status.podIPs)
-    described.ports.extend(_ports(container, (each for each in services if _publishes(each, pod))))
-
-
-def _publishes(service: core.Service, pod: core.Pod) -> bool:
-    selector = service.spec.selector
-    labels = pod.metadata.labels
-    return PROJECT_LABEL in selector and all(labels.get(key) == value for key, value in selector.items())
+    described.ports.extend(_ports(container, services))
 
 
 def _ports(container: ServiceContainer, services: Iterable[core.Service]) -> Iterator[pb.Port]:

@@ -7,11 +7,10 @@ describes that namespace again.
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
-from itertools import groupby
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.api.requests.docker_socket.descriptions import describe
+from orchestra.api.requests.docker_socket.descriptions import describe, workload_key
 from orchestra.api.requests.docker_socket.node_reports import ImageKey, NodeImages, NodeUsage
 from orchestra.base.log import get_logger
 from orchestra.compose.containers import list_containers
@@ -26,7 +25,12 @@ from orchestra.store.informer.informer import latest
 log = get_logger("docker-socket")
 
 # Containers beyond this size of a namespace are left out, so that one tenant cannot fill the agents' memory.
-NAMESPACE_BYTES_MAX: Final = 4 << 20
+_NAMESPACE_BYTES_MAX: Final = 4 << 20
+# So that one tenant cannot delay the others, this limits the size of a namespace's pods. A pod counts once
+# for each of its containers.
+_WORK_BYTES_MAX: Final = 4 << 20
+# A pod has one Service for each host address at which it publishes ports.
+_SERVICES_MAX: Final = 8
 # After describing namespaces, the index pauses this many times as long as that has taken.
 _PAUSE_FACTOR: Final = 9
 _IMAGE_RETRY_SECONDS: Final = 2.0
@@ -108,22 +112,35 @@ class ContainerIndex:
             self._store(namespace, found)
 
     async def _describe(self, namespace: str) -> list[IndexedContainer]:
-        def project_of(pod: core.Pod) -> str:
-            return pod.metadata.labels.get(PROJECT_LABEL, "")
-
-        pods = filter(None, (self._pods.get(namespace, name) for name in self._pod_names.get(namespace, ())))
-        services = list(filter(publishes_ports, self._services.list(namespace)))
+        services: dict[tuple[str, str], list[core.Service]] = {}
+        for service in filter(publishes_ports, self._services.list(namespace)):
+            services.setdefault(workload_key(service.spec.selector), []).append(service)
         found = []
-        for _, project in groupby(sorted(pods, key=project_of), key=project_of):
-            for each in list_containers(project):
+        for pods in await self._pods_by_project(namespace):
+            for each in list_containers(pods):
                 await yield_if_due()
+                publishing = services.get(workload_key(each.pod.metadata.labels), [])
                 try:
-                    container = describe(each, services)
+                    container = describe(each, publishing[:_SERVICES_MAX])
                 except ValueError as error:
                     log.debug("a pod's annotation is no valid text", pod=each.pod.metadata.name, why=error)
                     continue
                 found.append(IndexedContainer(container, each.pod.metadata.name, each.pod.spec.nodeName))
         return found
+
+    async def _pods_by_project(self, namespace: str) -> Iterable[list[core.Pod]]:
+        projects: dict[str, list[core.Pod]] = {}
+        work_bytes = 0
+        for name in sorted(self._pod_names.get(namespace, ())):
+            await yield_if_due()
+            if (pod := self._pods.get(namespace, name)) is None:
+                continue
+            work_bytes += pod.ByteSize() * (len(pod.spec.initContainers) + len(pod.spec.containers))
+            if work_bytes > _WORK_BYTES_MAX:
+                log.warning("a namespace has too many pods to show them all", namespace=namespace)
+                break
+            projects.setdefault(pod.metadata.labels.get(PROJECT_LABEL, ""), []).append(pod)
+        return projects.values()
 
     def _store(self, namespace: str, found: Iterable[IndexedContainer]) -> None:
         self._incomplete.discard(namespace)
@@ -135,7 +152,7 @@ class ContainerIndex:
                 container.image.CopyFrom(image)
             elif container.image_id and container.state == "running":
                 self._incomplete.add(namespace)
-            if size + container.ByteSize() > NAMESPACE_BYTES_MAX:
+            if size + container.ByteSize() > _NAMESPACE_BYTES_MAX:
                 log.warning("a namespace has too many containers to show them all", namespace=namespace)
                 break
             size += container.ByteSize()

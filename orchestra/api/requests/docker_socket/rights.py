@@ -8,6 +8,7 @@ from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.isolation import DEPLOYERS, DOCKER_SOCKET
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.security.access.admission.deployers import (
     catch_up,
@@ -57,6 +58,8 @@ class SocketRights:
             pod is None
             or (pod.metadata.uid, pod.spec.nodeName) != (query.uid, query.node)
             or pod.status.phase in FINISHED
+            # The node itself writes a mirror pod's annotations.
+            or mirrored_hash(pod)
             or DOCKER_SOCKET not in pod.metadata.annotations
         ):
             raise Forbidden(f'node "{query.node}" runs no pod "{query.pod}" that has Docker\'s socket')

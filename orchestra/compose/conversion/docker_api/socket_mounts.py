@@ -19,8 +19,8 @@ DEFAULT_PATH: Final = "/var/run/docker.sock"
 _SOCKET: Final = re.compile(r"(.*/)?(docker(\.raw)?|podman)\.sock|//\./pipe/docker_engine")
 # The folders that are mounted for the socket in them.
 _FOLDER: Final = re.compile(r"/+(var/)?run(?P<podman>(/user/[0-9]+)?/podman)?")
-# The images of programs that cannot do their job by reading, each with the advice for its users.
-_WRITING_PROGRAMS: Final = (
+# The images of programs that need more than the socket serves, each with the advice for its users.
+_UNSUPPORTED_PROGRAMS: Final = (
     ("watchtower|ouroboros", "update images with `orchestra compose pull && orchestra compose up -d`"),
     (
         "portainer|dockge|yacht|dockhand|arcane|komodo|periphery|coolify|dokploy|nextcloud.*all-in-one",
@@ -29,6 +29,10 @@ _WRITING_PROGRAMS: Final = (
     ("autoheal|deunhealth", "restart an unhealthy service with `orchestra compose restart`"),
     ("ofelia|chadburn|docker-volume-backup", "it can neither stop containers nor run commands in them"),
     ("acme-companion|nginx-proxy-companion", "it cannot reload the proxy"),
+    (
+        "nginx-proxy$|docker-gen",
+        "it cannot read VIRTUAL_HOST, so give each application `x-orchestra: {host: app.example.org}`",
+    ),
     ("sablier", "it cannot start containers"),
     ("runner|jenkins|woodpecker-agent", "it cannot build images or start containers"),
     ("cadvisor", "see `orchestra top pods` for the containers' usage"),
@@ -61,15 +65,14 @@ def mount_socket(
         )
     # Without the tag, which may be any word.
     image = re.sub(r"(:[^/]*)?(@.*)?$", "", member.service.get("image", ""))
-    advice = next((text for pattern, text in _WRITING_PROGRAMS if re.search(pattern, image)), "")
+    advice = next((text for pattern, text in _UNSUPPORTED_PROGRAMS if re.search(pattern, image)), "")
     if advice:
         context.warn(path, f"is read-only, and this program needs more: {advice}")
     else:
         context.info(path, "is read-only, and shows the Compose containers that you may read")
     if outdated := [node.metadata.name for node in context.target.nodes if _is_outdated(node)]:
-        context.warn(
-            path, f"is an empty folder on the node {outdated[0]}, whose agent is too old: upgrade it"
-        )
+        advice = "upgrade it, and then run `orchestra compose up -d --force-recreate`"
+        context.warn(path, f"is an empty folder on the node {outdated[0]}, whose agent is too old: {advice}")
 
 
 def _is_outdated(node: core.Node) -> bool:

@@ -1,6 +1,6 @@
 """The pods of a converted Compose file are described with the file's own words."""
 
-from orchestra.api.requests.docker_socket.descriptions import describe
+from orchestra.api.requests.docker_socket.descriptions import describe, workload_key
 from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion.docker_api.details import DETAILS
 from orchestra.objects.generic.templates import template_of
@@ -25,7 +25,10 @@ def described(converted, change=lambda pod: None, replicas=1):
             change(pod)
             pods.append(pod)
     services = [each for each in converted.stored if isinstance(each, core.Service) and publishes_ports(each)]
-    containers = (describe(each, services) for each in list_containers(pods))
+    containers = []
+    for each in list_containers(pods):
+        key = workload_key(each.pod.metadata.labels)
+        containers.append(describe(each, [one for one in services if workload_key(one.spec.selector) == key]))
     return {each.name: each for each in containers}
 
 

@@ -50,10 +50,12 @@ def test_other_files_below_run_stay_paths_of_the_node():
     [
         ("containrrr/watchtower", "orchestra compose pull"),
         ("portainer/portainer-ce:2.21", "orchestra dashboard"),
+        ("nginxproxy/nginx-proxy:1.6", "VIRTUAL_HOST"),
+        ("jc21/nginx-proxy-manager", ""),
         ("traefik:runner", ""),
     ],
 )
-def test_only_a_program_that_changes_containers_gets_a_warning(image, warning):
+def test_only_a_program_that_needs_more_gets_a_warning(image, warning):
     converted = run(f"services:\n  app: {{image: '{image}', volumes: ['/var/run/docker.sock:/s']}}")
     assert warning in converted.notes("warning")
     assert bool(warning) == bool(converted.notes("warning"))

@@ -32,8 +32,8 @@ def listen(sockets: dict[str, int], pod: str, path: str) -> int:
 
 def _bind(path: str) -> int:
     if os.path.lexists(path):
-        # It is the socket from before a reboot, or the folder that an earlier release has mounted instead.
-        os.rename(path, f"{path}.old-folder" if os.path.isdir(path) else f"{path}.old")
+        # It is the socket of the pod's previous sandbox, as after a reboot.
+        os.unlink(path)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(path)
         listener.listen(_BACKLOG)

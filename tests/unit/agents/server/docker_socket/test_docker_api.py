@@ -83,15 +83,15 @@ def test_a_reader_learns_that_it_has_missed_events():
 
 
 def test_a_container_is_found_by_id_name_prefix_and_own_host_name():
-    own = container(id="ab34", name="edge", namespace="b", hostname="edge-x7")
+    own = container(id="ab34", name="edge", namespace="b")
     old = container(id="cd", namespace="b", state="removing")
     view = view_of(container(namespace="a"), old, container(id="ef", namespace="b"), own)
-    found = [view.find(each, own).id for each in ("ab12", "ab3", "/shop-web-1", "edge-x7")]
+    found = [view.find(each, own, "edge-x7").id for each in ("ab12", "ab3", "/shop-web-1", "edge-x7")]
     assert found == ["ab12", "ab34", "ef", "ab34"]
     with pytest.raises(BadRequest, match="multiple IDs"):
-        view.find("ab", own)
+        view.find("ab", own, "edge-x7")
     with pytest.raises(NotFound, match="No such container: edge-x7"):
-        view.find("edge-x7", None)
+        view.find("edge-x7", None, "edge-x7")
 
 
 def accepts(filters):
@@ -119,7 +119,15 @@ def test_filters_select_as_dockers_do(filters, expected):
 
 @pytest.mark.parametrize(
     "filters",
-    [[], {"volume": ["a"]}, {"status": ["up"]}, {"name": ["(a+)+$"]}, {"id": ["a"] * 33}, {"id": [1]}],
+    [
+        [],
+        {"volume": ["a"]},
+        {"status": ["up"]},
+        {"name": ["(a+)+$"]},
+        {"id": ["a"] * 33},
+        {"id": [1]},
+        {"label": ["\ud800"]},
+    ],
 )
 def test_a_filter_that_is_not_understood_is_refused(filters):
     with pytest.raises(BadRequest, match="invalid filter"):
