@@ -12,6 +12,7 @@ from orchestra.pb import apps, core
 from orchestra.pb import docker_socket_v1_pb2 as pb
 from orchestra.security.access.admission.deployers import claimed_deployers, format_record, verified_deployers
 from orchestra.security.auth.tokens import parse_join_string
+from tests.integration.access.test_rest import Rest
 from tests.waiting import until
 
 
@@ -40,6 +41,11 @@ def deployers(obj):
     return [each.name for each in claimed_deployers(record_of(obj))]
 
 
+async def add_node(master):
+    """Adds the node n1, since a pod on an unknown node is deleted. It is not ready, so nothing is scheduled."""
+    await master.owner.create(core.Node(metadata={"name": "n1"}))
+
+
 async def up(client, image="proxy"):
     return await client.server_apply(deployment(image), force=True, field_manager=COMPOSE_FIELD_MANAGER)
 
@@ -66,6 +72,22 @@ async def test_the_record_follows_who_has_written_the_template_or_the_containers
     assert deployers(await up(bob, "newer")) == ["bob"]
 
 
+async def test_a_subresource_neither_changes_the_record_nor_adds_a_container_unnoticed(master):
+    await add_node(master)
+    created = await master.client(await master.user("ann", "edit")).create(pod("proxy"))
+    bob = await master.user("bob", "cluster-admin")
+    forged = {"metadata": {"annotations": {DEPLOYERS: "forged"}}}
+    rest = Rest(master, bob)
+    path = "/api/v1/namespaces/default/pods/proxy"
+    assert await rest.status("PATCH", f"{path}/status", forged) == 200
+    binding = {"metadata": {"name": "proxy", **forged["metadata"]}, "target": {"name": "n1"}}
+    assert await rest.status("POST", f"{path}/binding", binding) == 201
+    assert record_of(await master.owner.get(POD, "default", "proxy")) == record_of(created)
+    debugger = {"spec": {"ephemeralContainers": [{"name": "debug", "image": "shell"}]}}
+    assert await rest.status("PATCH", f"{path}/ephemeralcontainers", debugger) == 200
+    assert deployers(await master.owner.get(POD, "default", "proxy")) == ["ann", "bob"]
+
+
 async def items(client):
     return (await client.list(POD, "default")).items
 
@@ -90,6 +112,7 @@ def test_a_record_counts_only_with_the_clusters_signature_for_its_namespace():
 async def test_a_node_asks_only_for_its_own_pods_that_have_the_socket(master):
     token = parse_join_string((await master.good("token create")).strip()).token
     nodes = {name: master.stub(agent, "Agents", await master.node(name, token)) for name in ("n1", "n2")}
+    await add_node(master)
     served = await master.owner.create(pod("served", node="n1"))
     plain = pod("plain", record_of(served), node="n1")
     del plain.metadata.annotations[DOCKER_SOCKET]

@@ -214,7 +214,7 @@ async def test_dockers_client_lists_containers_and_reads_logs(site, edge, shop):
 async def test_a_planted_password_is_in_no_answer(site, shop):
     api = socket_of(site, "edge", "client")
     await until(lambda: api.json("/containers/database/json")["State"]["Health"]["Status"] == "unhealthy")
-    targets = ["/info", "/version", "/containers/json?all=1", "/events?since=1&until=1", "/networks/proxy"]
+    targets = ["/info", "/version", "/containers/json?all=1", "/networks/proxy"]
     targets += [
         "/networks",
         "/images/json",
@@ -227,6 +227,9 @@ async def test_a_planted_password_is_in_no_answer(site, shop):
             assert "not available" in api.json(f"/containers/{name}/{refused}", 403)["message"]
     for target in targets:
         assert PASSWORD not in api.text(target), target
+    with api.open("/events") as events:
+        await shop.type("compose restart db")
+        assert PASSWORD not in json.dumps(json.loads(events.readline()))
 
 
 async def test_a_container_that_opens_too_much_affects_only_itself(site, shop):

@@ -243,6 +243,11 @@ class RecordedDeployers(_CallerPlugin):
         elif DEPLOYERS in annotations:
             del annotations[DEPLOYERS]
 
+    async def admit(self, request: Request) -> None:
+        # A write of this subresource discards the changes to the metadata, also those of `mutate`.
+        if request.subresource == "ephemeralcontainers":
+            await self.mutate(request)
+
 
 class NoEscalation(_CallerPlugin):
     """Lets a role or a binding grant only rights that its writer has.
