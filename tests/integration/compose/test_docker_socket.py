@@ -5,9 +5,11 @@ import contextlib
 import http.client
 import json
 import os
+import selectors
 import shutil
 import socket
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 import pytest_asyncio
@@ -227,17 +229,23 @@ async def test_a_planted_password_is_in_no_answer(site, shop):
             assert "not available" in api.json(f"/containers/{name}/{refused}", 403)["message"]
     for target in targets:
         assert PASSWORD not in api.text(target), target
-    with api.open("/events") as events:
-        await shop.type("compose restart db")
-        assert PASSWORD not in json.dumps(json.loads(events.readline()))
+    with api.open("/events?filters=" + quote('{"container":["database"],"event":["die","start"]}')) as events:
+        for command, action in (("stop", "die"), ("start", "start")):
+            await shop.type(f"compose {command} db")
+            event = events.readline().decode()
+            assert json.loads(event)["Action"] == action
+            assert PASSWORD not in event
 
 
 async def test_a_container_that_opens_too_much_affects_only_itself(site, shop):
     api = socket_of(site, "edge", "client")
     assert "bytes of headers" in api.json("/" + "a" * 40_000, 431)["message"]
     with contextlib.ExitStack() as stack:
-        clients = [stack.enter_context(api.connect()) for _ in range(CONNECTIONS_MAX + 1)]
-        assert clients[-1].recv(12) == b"HTTP/1.1 429"
+        clients = stack.enter_context(selectors.DefaultSelector())
+        for _ in range(CONNECTIONS_MAX + 1):
+            clients.register(stack.enter_context(api.connect()), selectors.EVENT_READ)
+        (refused, _), *_ = clients.select(DEADLINE_SECONDS)
+        assert refused.fileobj.recv(12) == b"HTTP/1.1 429"
         assert socket_of(site, "edge", "traefik").text("/_ping") == "OK"
     await until(lambda: api.text("/_ping"), retry_on=(AssertionError, *FAILURES))
 
