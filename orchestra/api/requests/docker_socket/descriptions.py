@@ -8,6 +8,7 @@ from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.conversion.docker_api.details import Details, details_of
 from orchestra.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of, label_value
 from orchestra.objects.network import published_ports
+from orchestra.objects.network.compose.pods import service_of
 from orchestra.objects.pods import readiness
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN, hostname_of
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
@@ -25,7 +26,7 @@ def container_id(pod: core.Pod, name: str) -> str:
 
 def workload_key(labels: Mapping[str, str]) -> tuple[str, str]:
     """Returns the project and the service in a pod's labels, or in a Service's selector."""
-    return labels.get(PROJECT_LABEL, ""), labels.get(SERVICE_LABEL, "")
+    return labels.get(PROJECT_LABEL, ""), service_of(labels)
 
 
 def describe(container: ServiceContainer, services: Sequence[core.Service]) -> pb.Container:

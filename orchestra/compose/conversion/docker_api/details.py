@@ -8,15 +8,16 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.compose.conversion.context import CONTROLLER_LABELS, Context
-from orchestra.compose.conversion.groups import Group, Member
+from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import PROJECT_LABEL, label_value
-from orchestra.objects import names
-from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX
+from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX, networks_in
 from orchestra.pb import core
 
 # On a pod: a JSON object with the keys `project`, `networks`, `names` and `labels`, each of them optional.
 DETAILS: Final = "orchestra.dev/compose-details"
 _CLUSTER_DOMAINS: Final = ("orchestra.dev", "kubernetes.io", "k8s.io")
+# An annotation may be private, so it is taken for a label only if it is meant for a reader of the socket.
+_TOOL_PREFIXES: Final = ("traefik.", "caddy", "homepage.", "dev.dozzle.", "diun.")
 
 
 class Details(NamedTuple):
@@ -48,17 +49,13 @@ def add_details(context: Context, group: Group) -> None:
             if "container_name" in member.service
         },
         "labels": {
-            member.container.name: member.service.get("labels", {})
+            member.container.name: member.service["labels"]
             for member in group.members
-            if _has_metadata(member)
+            if member.service.get("labels")
         },
     }
     if given := {key: value for key, value in details.items() if value}:
         metadata.annotations[DETAILS] = json.dumps(given, sort_keys=True, separators=(",", ":"))
-
-
-def _has_metadata(member: Member) -> bool:
-    return bool(member.service.get("labels") or member.service.get("annotations"))
 
 
 def details_of(pod: core.Pod) -> Details:
@@ -72,18 +69,13 @@ def details_of(pod: core.Pod) -> Details:
 def _parse(pod: core.Pod, text: str) -> Details:
     given = json.loads(text)
     exact_names = {label_value(name): name for name in map(_text, given.get("networks", ()))}
-    networks = [
-        key.removeprefix(NETWORK_LABEL_PREFIX)
-        for key in pod.metadata.labels
-        if key.startswith(NETWORK_LABEL_PREFIX)
-    ]
     if "labels" in given:
         labels = {name: _texts(each) for name, each in given["labels"].items()}
     else:
         labels = dict.fromkeys((each.name for each in pod.spec.containers), _likely_labels(pod))
     return Details(
         _text(given.get("project", pod.metadata.labels.get(PROJECT_LABEL, ""))),
-        sorted(exact_names.get(name, name) for name in networks),
+        sorted(exact_names.get(name, name) for name in networks_in(pod.metadata.labels)),
         _texts(given.get("names", {})),
         labels,
     )
@@ -101,11 +93,9 @@ def _texts(values: Mapping[object, object]) -> dict[str, str]:
 def _likely_labels(pod: core.Pod) -> dict[str, str]:
     """Undoes `Context.add_user_labels`, for a pod that Orchestra 0.6.0 has deployed."""
     metadata = pod.metadata
-    moved = {
-        key: value for key, value in metadata.annotations.items() if names.label_value(value) is not None
-    }
-    return {
+    moved = {key: value for key, value in metadata.annotations.items() if key.startswith(_TOOL_PREFIXES)}
+    return moved | {
         key: value
-        for key, value in {**moved, **metadata.labels}.items()
+        for key, value in metadata.labels.items()
         if not key.rpartition("/")[0].endswith(_CLUSTER_DOMAINS) and key not in CONTROLLER_LABELS
     }

@@ -70,9 +70,9 @@ def test_a_service_without_details_keeps_its_template():
 
 
 def test_a_pod_of_an_earlier_release_shows_the_labels_that_it_has():
-    converted = run(service('labels: {rule: "Host(`a`)", plain: b}, healthcheck: {test: secret}'))
+    converted = run(service('labels: {traefik.rule: "Host(`a`)", plain: b}, annotations: {note: a secret}'))
     (container,) = described(converted, lambda pod: pod.metadata.annotations.pop(DETAILS)).values()
-    assert own_labels(container) == {"rule": "Host(`a`)", "plain": "b"}
+    assert own_labels(container) == {"traefik.rule": "Host(`a`)", "plain": "b"}
 
 
 def test_network_modes_and_ports_are_dockers():
