@@ -122,11 +122,10 @@ ADVICE: Final = {
     "compose top": "use `orchestra compose exec SERVICE ps`",
     "compose stats": "`orchestra top pods -n PROJECT` shows CPU and memory usage",
     "compose events": "use `orchestra events --watch -n PROJECT`",
-    "compose cp": "use `orchestra cp -n PROJECT FILE POD:PATH`, with a pod from `orchestra compose ps`",
     "compose attach": "use `orchestra attach -it -n PROJECT POD`, with a pod from `orchestra compose ps`",
     "compose watch": "run `orchestra compose up -d --build` after a change",
     "compose push, compose publish": "`orchestra compose build` pushes images to the cluster's own registry",
-    "compose commit, compose export": "`orchestra cp` copies files out of a container",
+    "compose commit, compose export": "`orchestra compose cp` copies files out of a container",
 }
 
 

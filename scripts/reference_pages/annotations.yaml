@@ -951,6 +951,11 @@ sections:
       means: >-
         The name of the service. `orchestra.dev/exclusive` uses it to find the pods that a pod replaces.
       see: reference/compose.md
+    orchestra.dev/copy:
+      where: command of an exec request
+      by: "`orchestra compose cp`"
+      means: The agent copies files to or from the container.
+      see: reference/docker-options.md#commands-in-a-container
     orchestra.dev/start-queued:
       where: annotation of a Pod
       by: "`orchestra compose`"

@@ -6,6 +6,7 @@ lowercase "event" is always an input of the state machine, and not a Kubernetes 
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Coroutine, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, assert_never
@@ -77,7 +78,9 @@ class PodWorker(MessageActor[Message]):
         self._is_resumed = machine is not None and machine.state.stage is not Stage.OPENING
         self.network = network = NetworkAttachment(pod, self.state, context, ports or {})
         self._unsubscribe: Callable[[], None] = lambda: None
-        self._images = PodImages(self.uid, self.state, context, self._send_soon)
+        self.images = PodImages(self.uid, self.state, context, self._send_soon)
+        # By the container's name: held during its start, and while a copy has mounted its files.
+        self.starting: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._tasks: set[asyncio.Task[None]] = set()
         # The tasks in `_tasks` that delete the writable layer of a container's run.
         self._layer_deletions: set[asyncio.Task[None]] = set()
@@ -88,7 +91,7 @@ class PodWorker(MessageActor[Message]):
             self.state,
             context,
             network,
-            self._images,
+            self.images,
             allocated=self.resizer.allocated,
             send=self.tell,
             send_soon=self._send_soon,
@@ -103,7 +106,7 @@ class PodWorker(MessageActor[Message]):
             self.tell,
             provisioner.tokens,
             network,
-            self._images,
+            self.images,
             self.resizer,
         )
         self._devices = self._runner.devices = provisioner.devices
@@ -221,7 +224,7 @@ class PodWorker(MessageActor[Message]):
     def _handle(self, message: Message) -> None:
         if isinstance(message, PodChanged):
             self._update(message.pod)
-            self._images.update(self._pod)
+            self.images.update(self._pod)
             self._save_checkpoint()
             return
         if isinstance(message, NetworkChanged):
@@ -244,7 +247,7 @@ class PodWorker(MessageActor[Message]):
             self.network.mark_terminating()
         self._carry_out(self._machine.step(message, self._now()))
         self._offer_pod_network()
-        self._images.update(self._pod)
+        self.images.update(self._pod)
         if isinstance(message, _RESIZE_TRIGGERS) and resize.is_in_progress(self.state):
             self._spawn(self.resizer.sync())
         if (
@@ -449,7 +452,8 @@ class PodWorker(MessageActor[Message]):
         except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
             await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
             return
-        await self._runner.start(instruction)
+        async with self.starting[name]:
+            await self._runner.start(instruction)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(self._log_errors(work))

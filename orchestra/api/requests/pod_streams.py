@@ -25,6 +25,7 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.network.proxy_targets import parse_target
+from orchestra.objects.pods.isolation import COPY_COMMAND
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import health_condition
 from orchestra.pb import agent_v1_pb2 as agent
@@ -325,7 +326,8 @@ def complete_stream_request(request: streams.StreamRequest, pod: "core.Pod") -> 
     if request.HasField("port"):
         return f'port {_validated_port(request)} of pod "{name}"'
     # An attach with `from_start` also gets earlier output, so it is useful after the pod has finished.
-    if pod.status.phase in FINISHED and not request.attach.from_start:
+    is_copy = request.exec.command[:1] == [COPY_COMMAND]
+    if pod.status.phase in FINISHED and not request.attach.from_start and not is_copy:
         raise BadRequest(
             f"cannot exec into a container in a completed pod; current phase is {pod.status.phase}",
             kind="pods",

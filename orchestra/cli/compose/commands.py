@@ -301,6 +301,24 @@ _SUBCOMMANDS: Final = (
         ),
     ),
     _subcommand(
+        "cp",
+        "control.copying",
+        "Copy files to or from a service's container, which need not run. - stands for a tar archive on "
+        "standard input or output.",
+        (
+            _switch("all", "Include the containers of `compose run`."),
+            _switch("archive", "Accepted and ignored: files keep their owners in the container.", "a"),
+            _switch("follow-link", "If the source is a symbolic link, copy its target.", "L"),
+            _INDEX,
+        ),
+        """
+        # Copy the content of a directory to all replicas
+        orchestra compose cp site/. web:/srv/site
+        orchestra compose cp tests:/app/report.xml .
+        """,
+        usage="[options] (SERVICE:PATH LOCAL | LOCAL SERVICE:PATH)",
+    ),
+    _subcommand(
         "wait",
         "control.queries",
         "Wait until the services' containers exit, and exit with their exit code.",

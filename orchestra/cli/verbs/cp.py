@@ -17,6 +17,7 @@ from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.pods.archives import BLOCK_BYTES, pack, unpack
+from orchestra.cli.pods.blocking_streams import BlockingStream, run_with_input, thread_safe_warn
 from orchestra.cli.pods.pod_arguments import container_named, pod_named
 from orchestra.cli.session import Session
 from orchestra.client import Exchange
@@ -45,64 +46,6 @@ def parse_path(word: str) -> CopyPath:
     if not pod or not path or "/" in namespace or (slash and not namespace):
         raise UsageError(f'invalid path "{word}": expected [[NAMESPACE/]POD:]PATH')
     return CopyPath(path, pod, namespace)
-
-
-class _CommandExited(OrchestraError):
-    """The command in the container has exited before all of its input was sent."""
-
-
-def _has_only_chown_errors(errors: str) -> bool:
-    """Whether GNU tar's standard error shows that it unpacked all files, and only failed to set their owners.
-
-    That happens if the container has no such user ID, as on a rootless node, or lacks the capability CHOWN.
-    """
-    *problems, last = errors.split("\n")
-    return (
-        bool(problems)
-        and last.endswith("Exiting with failure status due to previous errors")
-        and all(": Cannot change ownership to uid " in line for line in problems)
-    )
-
-
-class _BlockingStream:
-    """A blocking, file-like interface to an exchange. Call `read` and `write` only from another thread."""
-
-    def __init__(self, exchange: Exchange) -> None:
-        self._exchange = exchange
-        self._loop = asyncio.get_running_loop()
-        self._unread = b""
-        # What the command has written to its standard error.
-        self.errors = bytearray()
-
-    def write(self, data: bytes) -> int:
-        if self._exchange.exit_code is not None:
-            raise _CommandExited
-        asyncio.run_coroutine_threadsafe(self._exchange.send(data), self._loop).result()
-        return len(data)
-
-    def read(self, size: int) -> bytes:
-        if not self._unread:
-            self._unread = asyncio.run_coroutine_threadsafe(self._read_next_chunk(), self._loop).result()
-        data, self._unread = self._unread[:size], self._unread[size:]
-        return data
-
-    async def _read_next_chunk(self) -> bytes:
-        """Returns the next chunk of the command's standard output, or b"" at its end."""
-        async for chunk in self._exchange:
-            self.errors += chunk.stderr
-            if chunk.data:
-                return chunk.data
-        return b""
-
-    async def finish(self) -> None:
-        """Discards the remaining output. Raises: OrchestraError if the command in the container failed."""
-        while await self._read_next_chunk():
-            pass
-        output = self.errors.decode(errors="replace").strip()
-        if self._exchange.exit_code and not _has_only_chown_errors(output):
-            raise OrchestraError(
-                output or f"tar in the container ended with exit code {self._exchange.exit_code}"
-            )
 
 
 class _ContainerCommands:
@@ -165,38 +108,19 @@ async def _upload(session: Session, source: Path, container: _ContainerCommands,
             raise OrchestraError(
                 f"{path} is not a directory in the container: only a file can be copied to it"
             )
-        await _run_with_input(container.overwrite(real_target), lambda stream: _write_file_to(source, stream))
+        await run_with_input(container.overwrite(real_target), lambda stream: _write_file_to(source, stream))
         return
     folder, name = posixpath.split(posixpath.normpath(real_target))
     tar_flags = ["--no-same-permissions", "--no-same-owner", "-m"] if session.options.no_preserve else ["-p"]
     unpacking = container.tar(*tar_flags, "-xf", "-", "-C", folder or ".", stdin=True)
-    warn = _thread_safe_warn(session)
-    await _run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
+    warn = thread_safe_warn(session)
+    await run_with_input(unpacking, lambda stream: pack(source, name, stream, warn, holes=has_gnu_tar))
 
 
-def _write_file_to(source: Path, stream: _BlockingStream) -> None:
+def _write_file_to(source: Path, stream: BlockingStream) -> None:
     with source.open("rb") as file:
         while data := file.read(BLOCK_BYTES):
             stream.write(data)
-
-
-async def _run_with_input(command: Exchange, write_input: Callable[[_BlockingStream], None]) -> None:
-    """Runs a command in the container, while `write_input` writes its standard input from a thread."""
-    async with command as exchange:
-        stream = _BlockingStream(exchange)
-        writing = asyncio.ensure_future(in_daemon_thread(lambda: write_input(stream)))
-        finishing = asyncio.ensure_future(stream.finish())
-        try:
-            try:
-                await writing
-            except _CommandExited:
-                # finish() raises the error of the command.
-                pass
-            await exchange.end()  # Closes the command's standard input.
-            await finishing
-        finally:
-            finishing.cancel()
-            await asyncio.gather(writing, finishing, return_exceptions=True)
 
 
 async def _download(session: Session, container: _ContainerCommands, path: str, target: Path) -> None:
@@ -209,15 +133,15 @@ async def _download(session: Session, container: _ContainerCommands, path: str, 
     if name not in (".", ".."):
         folder, name = posixpath.split(await container.real_path(path))
     async with container.tar("-cf", "-", "-C", folder or ".", "--", name) as exchange:
-        stream = _BlockingStream(exchange)
-        warn = _thread_safe_warn(session)
+        stream = BlockingStream(exchange)
+        warn = thread_safe_warn(session)
         entry_count = await in_daemon_thread(lambda: _unpack(stream, name, target, warn))
         await stream.finish()
     if not entry_count:
         raise OrchestraError(f"{path}: the container sent no data")
 
 
-def _unpack(stream: _BlockingStream, name: str, target: Path, warn: Callable[[str], None]) -> int:
+def _unpack(stream: BlockingStream, name: str, target: Path, warn: Callable[[str], None]) -> int:
     """Unpacks the archive's entries below `name` to `target`, and returns their number."""
     import tarfile
 
@@ -226,16 +150,6 @@ def _unpack(stream: _BlockingStream, name: str, target: Path, warn: Callable[[st
     except tarfile.ReadError:
         # The archive is incomplete: finish() raises the error of the container's tar.
         return 0
-
-
-def _thread_safe_warn(session: Session) -> Callable[[str], None]:
-    """Returns a function with which another thread can print a warning."""
-    loop = asyncio.get_running_loop()
-
-    def warn(line: str) -> None:
-        loop.call_soon_threadsafe(session.warn, f"warning: {line}")
-
-    return warn
 
 
 async def _cp(session: Session) -> int:

@@ -40,6 +40,8 @@ DEVICES_ANNOTATION = "orchestra.dev/devices"
 NODE_FILES = "orchestra.dev/node-files"
 # The pod annotation that makes containers behave as under Docker.
 DOCKER_OPTIONS = "orchestra.dev/docker-options"
+# The command that an agent runs itself in such a container, to copy files. See `lifecycle/copies.py`.
+COPY_COMMAND = "orchestra.dev/copy"
 # The pod annotation that names an emptyDir, in which the agent serves Docker's socket as DOCKER_SOCKET_FILE.
 DOCKER_SOCKET = "orchestra.dev/docker-socket"
 DOCKER_SOCKET_FILE = "docker.sock"

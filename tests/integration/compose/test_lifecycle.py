@@ -1,13 +1,16 @@
 """Containers keep their files and logs while they are stopped, and the commands that act on containers."""
 
+import io
 import json
+import os
 import socket
+import tarfile
 
 import pytest
 import pytest_asyncio
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, POD
-from tests.images import busybox
+from tests.images import busybox, layer
 from tests.integration.compose.site import open_site
 from tests.integration.compose.test_commands import fetch, rows, service, services
 from tests.needs import needs, needs_root
@@ -169,3 +172,61 @@ async def test_create_no_recreate_and_anonymous_volumes(site):
     assert len(await site.client.list(PERSISTENT_VOLUME_CLAIM, "made")) == 0
     assert "single" not in (await folder.type("image ls")).out
     assert json.loads((await folder.type("compose version -f json")).out)["version"].startswith("v5.")
+
+
+async def test_cp_follows_dockers_rules_in_any_state_and_needs_no_tar(site):
+    # The link would lead to the node's /etc if it were resolved outside of the container.
+    script = (
+        "rm /bin/tar; ln -sfn /etc /link; cat /in/* /data/* /secret > /seen; test -e /end || exec sleep 999"
+    )
+    site.registry.push("library/filled:latest", [busybox(), layer({"/data/a": "image "})], {})
+    app = service(
+        script,
+        image="filled",
+        volumes=["data:/data", "./d/f:/read-only:ro"],
+        secrets=[{"source": "s", "target": "/secret"}],
+    )
+    text = {"services": {"app": app}, "volumes": {"data": {}}, "secrets": {"s": {"environment": "S"}}}
+    folder = site.project("copies", json.dumps(text), {"d/f": "file ", ".env": "S=sesame"})
+    large = os.urandom(3 << 20)
+    (folder.path / "large").write_bytes(large)
+
+    async def cp(arguments, code=0):
+        return (await folder.type(f"compose cp {arguments}", code=code)).err
+
+    await folder.type("compose create")
+    await cp("d app:/in")
+    await cp("d/f app:/data/")
+    assert "Read-only" in await cp("large app:/read-only", 1)
+    await folder.type("compose start")
+    await until(
+        lambda: folder.type("compose exec app sh -c 'cat /seen; true'"),
+        lambda said: said.out == "file image file sesame",
+    )
+
+    await cp("d app:/in")
+    await cp("d/. app:/link")
+    await cp("large app:large")
+    assert (await folder.type("compose exec app cat /in/d/f /etc/f")).out == "file file "
+    assert not os.path.exists("/etc/f")
+    assert "does not exist" in await cp("large app:/missing/", 1)
+    assert "no directory /missing" in await cp("large app:/missing/x", 1)
+    assert "cannot be copied onto a file" in await cp("d app:/seen", 1)
+    assert "No such file" in await cp("app:/missing .", 1)
+    async with folder.start("compose --progress quiet cp app:/in/d -") as process:
+        archive, _ = await process.communicate()
+    with tarfile.open(fileobj=io.BytesIO(archive)) as opened:
+        assert opened.getnames() == ["d", "d/f"]
+
+    await folder.type("compose stop")
+    async with folder.start("compose cp - app:/tmp") as process:
+        said, _ = await process.communicate(archive)
+    assert process.returncode == 0, said
+    await cp("d/f app:/end")
+    await folder.type("compose up")
+    await cp("app:/tmp/d out")
+    await cp("app:/data/. out")
+    await cp("app:/large out/")
+    assert sorted(os.listdir(folder.path / "out")) == ["a", "f", "large"]
+    assert (folder.path / "out/large").read_bytes() == large
+    await folder.type("compose down -v")

@@ -262,6 +262,11 @@ def test_docker_options_work_or_are_reported(laptop: Laptop) -> None:
     laptop.orchestra("annotate", "pod", "docker", "orchestra.dev/restart-requested=1")
     until(lambda: laptop.pods()["docker"]["containerStatuses"][0], lambda s: s["restartCount"] and s["ready"])
     until(lambda: laptop.sh("docker", "cat /tmp/runs"), "xx".__eq__)
+    copy = ("exec", "docker", "--", "orchestra.dev/copy", "get", "/tmp/runs", "links", "any")
+    assert "\0xx\0" in laptop.orchestra(*copy)
+    laptop.orchestra("annotate", "pod", "docker", "state.orchestra.dev/main=stopped")
+    until(lambda: laptop.pods()["docker"]["containerStatuses"][0], lambda s: "waiting" in s["state"])
+    assert "\0xx\0" in laptop.orchestra(*copy)
     described = laptop.orchestra("describe", "pod", "docker")
     assert "Docker option groupAdd: it is ignored" in described
     assert "Docker option ulimits: nofile is only" in described

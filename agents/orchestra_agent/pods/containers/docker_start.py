@@ -18,10 +18,10 @@ import hashlib
 import os
 import resource
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.objects.pods.docker_options import UNLIMITED, ContainerOptions
 from orchestra.objects.pods.isolation import is_confined
@@ -48,6 +48,13 @@ _DEVICES_MAX = 1024
 # The values of `VolumeMount.kind` that can be populated: emptyDirs, hostPaths and persistent volumes.
 _WRITABLE_KINDS = ("disk", "memory", "node", "remote")
 _OOM_SCORE_MIN = -1000
+
+
+class KeptFiles(NamedTuple):
+    layer: Path
+    anonymous_volumes: list[VolumeMount]
+    # The paths of the volumes that get the image's files if they are empty.
+    to_populate: list[str]
 
 
 class DockerStart:
@@ -180,6 +187,32 @@ class DockerStart:
         if hostname and all(variable.name != "HOSTNAME" for variable in self._container.env):
             environment["HOSTNAME"] = hostname
         return environment
+
+    def kept_files(self, image: UnpackedImage, mounted: Collection[str]) -> KeptFiles:
+        """Returns the container's own files, without a start. `mounted` has its volumes' paths. It blocks.
+
+        Raises: SecurityFailure, OSError.
+        """
+        layer = self._kept / f"layer-{_short_hash(image.id)}"
+        has_run = self._populated_marker(image.id).exists()
+        if has_run and not (layer / "upper").exists():
+            raise SecurityFailure(
+                "this node keeps the container's files in memory, where only it can see them"
+            )
+        self._kept.mkdir(exist_ok=True)
+        covered = {
+            normalized(path)
+            for path in (*mounted, *(each["target"] for each in self._options.get("tmpfs", ())))
+        }
+        paths = docker_containers.anonymous_volume_paths(image.config, covered)
+        populated = [
+            normalized(each.mountPath)
+            for each in self._container.volumeMounts
+            if each.name in self._options.get("populate", ())
+        ]
+        return KeptFiles(
+            layer, list(map(self._anonymous_volume, paths)), [] if has_run else [*populated, *paths]
+        )
 
     def started(self) -> None:
         """Notes that the container's program has started. Raises: OSError."""

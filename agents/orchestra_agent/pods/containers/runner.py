@@ -126,7 +126,7 @@ class ContainerRunner:
         name = self.name(instruction.container, instruction.run)
         spec = None
         try:
-            docker = self._docker_start(instruction.container)
+            docker = self.docker_start(instruction.container)
             spec = await self._build_spec(instruction, name, docker)
             self._record(
                 instruction.container, "Normal", "Created", f"Created container: {instruction.container}"
@@ -189,7 +189,7 @@ class ContainerRunner:
             remove = self._directory.remove_runs_before
             await asyncio.to_thread(remove, instruction.container, instruction.run)
 
-    def _docker_start(self, container: str) -> "DockerStart | None":
+    def docker_start(self, container: str) -> "DockerStart | None":
         """Returns what applies the container's Docker options, if it has any. Raises: SecurityFailure."""
         if DOCKER_OPTIONS not in self.pod.metadata.annotations:
             return None

@@ -14,6 +14,7 @@ from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.aio.rpc.metadata import OPEN_STREAM_ID
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.objects.pods.isolation import COPY_COMMAND
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import api_v1_logs_pb2 as api
 from orchestra.pb import streams_v1_pb2 as streams
@@ -176,6 +177,10 @@ class StreamServer:
             from orchestra_agent.server.streams.attach import attach
 
             await attach(call, request, self._pod(message.open_stream.uid))
+        elif request.exec.command[:1] == [COPY_COMMAND]:
+            from orchestra_agent.server.streams.file_copies import copy_files
+
+            await copy_files(call, request, self._pod(message.open_stream.uid))
         else:
             from orchestra_agent.server.streams.exec import run_command
 
