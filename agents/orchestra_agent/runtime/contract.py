@@ -537,8 +537,11 @@ class Runtime(Protocol):
         """Returns the pid of the main process of each running container of these pods."""
         ...
 
-    async def pid_of(self, container: str) -> int | None:
-        """Returns the pid of a container's main process, or None if it does not run."""
+    async def proc_directory(self, container: str) -> str:
+        """Returns the /proc directory of a container's main process, or "" if it does not run.
+
+        Its pid alone would mislead, because a rootless spawner has a PID namespace of its own.
+        """
         ...
 
     async def set_lease(self, until_ns: int) -> None:

@@ -481,8 +481,9 @@ class LocalRuntime:
         """Returns the pids of these pods' running containers, whose names start with the pod's uid."""
         return [pid for name, pid in (await self._running_pids()).items() if name.partition("/")[0] in pods]
 
-    async def pid_of(self, container: str) -> int | None:
-        return (await self._running_pids()).get(container)
+    async def proc_directory(self, container: str) -> str:
+        pid = (await self._running_pids()).get(container)
+        return f"{self.spawner_root}/proc/{pid}" if pid else ""
 
     async def _running_pids(self) -> dict[str, int]:
         reply = await self._client.call("list", agent="", try_users=False)

@@ -27,7 +27,12 @@ _CONTAINER_CGROUP: Final = re.compile(r".*/orchestra-[0-9a-f]+/[^/]+/[^/]+")
 
 def freezer_file_of(pid: int) -> str:
     """Returns the freezer file of a process's container, or "" if it has none that we may write."""
-    groups = cgroupfs.cgroup_paths(f"/proc/{pid}")
+    return freezer_file_in(f"/proc/{pid}")
+
+
+def freezer_file_in(proc: str) -> str:
+    """Like `freezer_file_of`, for the process with this /proc directory."""
+    groups = cgroupfs.cgroup_paths(proc)
     # A mount may show only a subtree of the cgroup hierarchy. `mount_root` is the path of that subtree.
     for controller, mount_point, mount_root in cgroupfs.mounts("/proc/self"):
         # The controller "" is the unified hierarchy of cgroup v2.

@@ -264,8 +264,10 @@ def test_docker_options_work_or_are_reported(laptop: Laptop) -> None:
     until(lambda: laptop.sh("docker", "cat /tmp/runs"), "xx".__eq__)
     copy = ("exec", "docker", "--", "orchestra.dev/copy", "get", "/tmp/runs", "links", "any")
     assert "\0xx\0" in laptop.orchestra(*copy)
-    laptop.orchestra("annotate", "pod", "docker", "state.orchestra.dev/main=stopped")
-    until(lambda: laptop.pods()["docker"]["containerStatuses"][0], lambda s: "waiting" in s["state"])
+    requests = ("state.orchestra.dev/main=no-restart", "signal.orchestra.dev/main=SIGUSR1")
+    laptop.orchestra("annotate", "pod", "docker", *requests)
+    status = until(lambda: laptop.pods()["docker"]["containerStatuses"][0], lambda s: "waiting" in s["state"])
+    assert status["lastState"]["terminated"]["exitCode"] == 138
     assert "\0xx\0" in laptop.orchestra(*copy)
     described = laptop.orchestra("describe", "pod", "docker")
     assert "Docker option groupAdd: it is ignored" in described

@@ -16,6 +16,7 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.lifecycle.states import PodState
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.volumes import freezer
 
 # A process that waits for a hanging disk cannot be frozen.
@@ -60,19 +61,25 @@ class ProcessControl:
     async def send_signal(self, signal: events.SignalSent) -> None:
         """Signals a container's main process. Unlike a stop signal, it does nothing if it is ignored."""
         async with self._order:
-            pid = await self._context.runtime.pid_of(f"{self._uid}/{signal.container}/{signal.run}")
+            proc = await self._context.runtime.proc_directory(f"{self._uid}/{signal.container}/{signal.run}")
             number = requests.signal_of(signal.request)
-            if pid is not None and number is not None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, number)
+            if not proc or number is None:
+                return
+            # The container may exit at any moment.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                fd = os.open(proc, os.O_RDONLY | os.O_DIRECTORY)
+                try:
+                    syscalls.pidfd_send_signal(fd, number)
+                finally:
+                    os.close(fd)
 
     async def set_frozen(self, instruction: instructions.SetFrozen) -> events.FreezerChanged:
         name = instruction.container
         run = instruction.run
         error = ""
         async with self._order:
-            pid = await self._context.runtime.pid_of(f"{self._uid}/{name}/{run}")
-            freezer_file = "" if pid is None else freezer.freezer_file_of(pid)
+            proc = await self._context.runtime.proc_directory(f"{self._uid}/{name}/{run}")
+            freezer_file = freezer.freezer_file_in(proc) if proc else ""
             if not instruction.is_frozen:
                 freezer.thaw(filter(None, [freezer_file]))
             elif not freezer_file:

@@ -61,13 +61,13 @@ async def _running_root(worker: PodWorker, state: ContainerState) -> AsyncIterat
         raise OrchestraError("the container has no image, but uses the files of its node")
     runtime = worker.context.runtime
     name = worker.runner.name(state.plan.name, state.run)
-    pid = await runtime.pid_of(name)
-    if pid is None:
+    proc = await runtime.proc_directory(name)
+    if not proc:
         raise OrchestraError("the container has just exited: try again")
-    root_fd = os.open(f"/proc/{pid}/root", os.O_RDONLY | os.O_DIRECTORY)
+    root_fd = os.open(f"{proc}/root", os.O_RDONLY | os.O_DIRECTORY)
     try:
         # Otherwise another process may have had this pid.
-        if await runtime.pid_of(name) != pid:
+        if await runtime.proc_directory(name) != proc:
             raise OrchestraError("the container has just exited: try again")
         yield root_fd
     finally:

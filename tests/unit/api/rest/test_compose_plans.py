@@ -105,6 +105,20 @@ def test_a_stopped_service_is_started_and_one_that_has_exited_runs_again():
     assert verbs(plan_of(text, stored)["delete_before"]) == {"Job": "delete"}
 
 
+def test_the_ports_and_the_workload_of_stopped_containers_are_released():
+    text = "services: {web: {image: nginx, ports: ['80:80']}}"
+    stored = plan_of(text)
+    for step in stored["apply"]:
+        metadata = step["object"]["metadata"]
+        if step["object"]["kind"] == "Job":
+            metadata["annotations"]["orchestra.dev/stopped-containers"] = "web"
+        elif metadata["name"] == "web-ports":
+            metadata.setdefault("annotations", {})["orchestra.dev/ports-suspended"] = "true"
+    step = step_for("Job", plan_of(text, stored))
+    patched = [each["object"]["metadata"]["name"] for each in (*step["patches_before"], *step["patches_after"])]
+    assert (step["verb"], patched) == ("start", ["web", "web-ports"])
+
+
 WITHOUT_VOLUMES = "services: {db: {image: postgres:17, restart: always}}"
 
 
