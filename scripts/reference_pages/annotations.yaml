@@ -178,7 +178,8 @@ sections:
       where: Service
       by: you, or `orchestra compose`
       means: >-
-        With `true`, no node serves the ports of a Service with `loadBalancerClass: orchestra.dev/host-ports`,
+        The leader sets `job-finished` for a Compose service that has exited. With that or `true`, no node
+        serves the ports of a Service with `loadBalancerClass: orchestra.dev/host-ports`,
         so that others can take them.
       see: how-to/load-balancers.md#publish-ports-on-every-node
     orchestra.dev/exposure:

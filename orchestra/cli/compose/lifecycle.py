@@ -85,23 +85,6 @@ async def take_down(
             progress.say(f"Container {obj.metadata.name}  Removed{suffix}")
 
     await remove(deployed, plan, report, progress, grace_seconds, is_dry_run=is_dry_run)
-    removed = [
-        name
-        for stage in plan.stages
-        for obj in stage
-        if isinstance(obj, Workload)
-        for name in services_of(obj)
-    ]
-    if removed and not is_dry_run:
-        claims = anonymous_volumes.claims_of(deployed.name, removed, plan.kept_claims)
-        left = list(filter(anonymous_volumes.is_left_by_down, claims))
-        await send(
-            deployed, (p for each in left for p in annotation_patch(each, anonymous_volumes.detachment(each)))
-        )
-        for claim in left:
-            progress.say(
-                f"Volume {claim.metadata.name}  Kept, but it is anonymous: `up` will create a new one"
-            )
     return plan
 
 
@@ -164,6 +147,22 @@ async def remove(
         for obj in stage:
             report(obj)
     await workloads.wait_until_gone(deployed, remaining)
+    if not is_dry_run:
+        await _detach_anonymous_volumes(deployed, plan, progress)
+
+
+async def _detach_anonymous_volumes(
+    deployed: DeployedProject, plan: DownPlan, progress: ProgressPrinter
+) -> None:
+    removed = [obj for stage in plan.stages for obj in stage if isinstance(obj, Workload)]
+    services = [name for workload in removed for name in services_of(workload)]
+    claims = anonymous_volumes.claims_of(deployed.name, services, plan.kept_claims) if services else []
+    left = list(filter(anonymous_volumes.is_left_by_down, claims))
+    await send(
+        deployed, (p for each in left for p in annotation_patch(each, anonymous_volumes.detachment(each)))
+    )
+    for claim in left:
+        progress.say(f"Volume {claim.metadata.name}  Kept, but it is anonymous: `up` will create a new one")
 
 
 def describe_kept(deployed: DeployedProject, plan: DownPlan, *, volumes: bool) -> str:

@@ -284,6 +284,8 @@ def observe_ports(services: Sequence[core.Service], labels: Collection[str]) -> 
     for service in filter(published_ports.publishes_ports, services):
         label = service.metadata.labels.get(SERVICE_LABEL, "")
         condition = published_ports.ports_condition(service)
+        if published_ports.is_suspended(service):
+            continue
         if label not in labels or (condition is not None and condition.status == "True"):
             continue
         if condition is not None and condition.status == "False":

@@ -17,8 +17,10 @@ from orchestra.pb import core, meta
 HOST_PORTS_CLASS: Final = "orchestra.dev/host-ports"
 # On such a Service: the only IP address at which the ports answer. Nodes that lack it do not serve them.
 HOST_IP: Final = "orchestra.dev/host-ip"
-# On such a Service: with "true", no node serves its ports, and its status is empty.
+# On such a Service: with "true" or JOB_FINISHED, no node serves its ports, and its status is empty.
 SUSPENDED: Final = "orchestra.dev/ports-suspended"
+# The leader sets this value while the Job of the Service's Compose service has finished.
+JOB_FINISHED: Final = "job-finished"
 # On such a Service: when it was last resumed, in nanoseconds since the epoch. Of two Services that ask for
 # one port, the one that has asked for longer gets it.
 RESUMED_AT: Final = "orchestra.dev/ports-resumed-at"
@@ -38,7 +40,7 @@ def publishes_ports(service: core.Service) -> bool:
 
 
 def is_suspended(service: core.Service) -> bool:
-    return service.metadata.annotations.get(SUSPENDED) == "true"
+    return service.metadata.annotations.get(SUSPENDED) in ("true", JOB_FINISHED)
 
 
 def asking_since_ns(service: core.Service) -> int:

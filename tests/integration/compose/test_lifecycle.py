@@ -88,15 +88,22 @@ async def test_a_stopped_container_keeps_its_files_and_gives_up_its_name_and_por
 
 
 async def test_a_container_that_has_exited_continues_with_its_files(site):
-    folder = site.project("again", services(once=service(f"{COUNT}; test -e /again || ! touch /again")))
+    folder = site.project(
+        "again", services(once=service(f"{COUNT}; test -e /again || ! touch /again", ports=["8182:80"]))
+    )
     assert "once-1 exited with code 1" in (await folder.type("compose up")).out
     (name,) = (await folder.type("compose ps -aq")).out.split()
     assert (
         await folder.type("compose wait once", code=1)
     ).out == f'container "{name}" exited with status code 1\n'
+    await until(lambda: socket.create_server(("", 8182)).close() is None, retry_on=OSError)
     await folder.type("compose start")
     await folder.type("compose wait once")
-    assert (await folder.type("compose up")).out == f"once-1  | run 3 on {name}\nonce-1 exited with code 0\n"
+    lines = (await folder.type("compose up")).out.splitlines()
+    assert [line for line in lines if line.startswith("once-1")] == [
+        f"once-1  | run 3 on {name}",
+        "once-1 exited with code 0",
+    ]
     assert await log_of(folder, "once", 3) == [f"run {number} on {name}" for number in (1, 2, 3)]
     assert len(await site.client.list(POD, "again")) == 1
     assert "run 1" in (await folder.type("compose up --force-recreate")).out

@@ -24,7 +24,13 @@ def _forbid_imports() -> None:
     for compression in ("zlib", "bz2", "lzma"):
         with contextlib.suppress(ImportError):
             importlib.import_module(compression)
-    sys.meta_path.clear()
+
+    def refuse(event: str, arguments: tuple[object, ...]) -> None:
+        # The event is raised only for a module that is not loaded yet.
+        if event == "import":
+            raise ImportError(f"{arguments[0]} cannot be imported inside a container")
+
+    sys.addaudithook(refuse)
 
 
 def _copy(root: int | list[object], arguments: list[str]) -> None:

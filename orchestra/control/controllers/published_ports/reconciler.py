@@ -22,16 +22,27 @@ from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.published_ports.plan import NodeObserved, Outcome, has_to_wait, plan
 from orchestra.control.controllers.published_ports.reports import PortReports
+from orchestra.objects.copying import copy_of
 from orchestra.objects.exposure.defaults import of_published_port
 from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.exposure.verdicts import ObjectExposure, Verdict, decide
-from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
-from orchestra.objects.network.published_ports import is_suspended, ports_condition, ports_id, publishes_ports
+from orchestra.objects.kinds import ENDPOINT_SLICE, JOB, NODE, SERVICE, SERVICE_CIDR
+from orchestra.objects.network.published_ports import (
+    JOB_FINISHED,
+    RESUMED_AT,
+    SUSPENDED,
+    is_suspended,
+    ports_condition,
+    ports_id,
+    publishes_ports,
+)
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.workloads.jobs import finished_condition
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core, discovery
+from orchestra.pb import batch, core, discovery
 from orchestra.store.informer import latest
 
 # The status stays as it is for this long while reports are missing. Otherwise it would be written twice for
@@ -80,7 +91,8 @@ class PublishedPortsReconciler:
         self._cidrs = context.informers.of(SERVICE_CIDR)
         self._slices = context.informers.of(ENDPOINT_SLICE)
         self._slices.add_index(BY_SERVICE, service_of)
-        self.informers = (self._services, self._nodes, self._cidrs, self._slices)
+        self._jobs = context.informers.of(JOB)
+        self.informers = (self._services, self._nodes, self._cidrs, self._slices, self._jobs)
         # The `ports_id` of each Service with published ports.
         self._ids: dict[Key, str] = {}
         # By the node's name: each ready node, and the last report of each node.
@@ -92,6 +104,7 @@ class PublishedPortsReconciler:
         self._services.subscribe(self._service_changed)
         self._cidrs.subscribe(lambda old, new: self._queue_all())
         self._slices.subscribe(self._slice_changed, replays=False)
+        self._jobs.subscribe(self._job_changed, replays=False)
         reports.deliver_to(self._record_report)
 
     def all_keys(self) -> list[Key]:
@@ -137,6 +150,38 @@ class PublishedPortsReconciler:
             if (namespace, name) in self._ids:
                 self.queue.add((namespace, name))
 
+    def _job_changed(self, old: batch.Job | None, new: batch.Job | None) -> None:
+        metadata = latest(old, new).metadata
+        if SERVICE_LABEL in metadata.labels and any(job and finished_condition(job) for job in (old, new)):
+            for name in self._services.names(metadata.namespace):
+                if (metadata.namespace, name) in self._ids:
+                    self.queue.add((metadata.namespace, name))
+
+    def _following_job(self, service: core.Service) -> core.Service | None:
+        """Suspends or resumes the ports of a Compose service whose Job has finished or runs again.
+
+        Returns the changed Service, or None if it is to stay as it is.
+        """
+        metadata = service.metadata
+        if SERVICE_LABEL not in metadata.labels or not service.spec.selector:
+            return None
+        selector = dict(service.spec.selector).items()
+        jobs = filter(
+            None, (self._jobs.get(metadata.namespace, name) for name in self._jobs.names(metadata.namespace))
+        )
+        job = next((each for each in jobs if selector <= dict(each.metadata.labels).items()), None)
+        has_finished = job is not None and finished_condition(job) is not None
+        changed = copy_of(service)
+        annotations = changed.metadata.annotations
+        if has_finished and SUSPENDED not in annotations:
+            annotations[SUSPENDED] = JOB_FINISHED
+        elif not has_finished and annotations.get(SUSPENDED) == JOB_FINISHED:
+            del annotations[SUSPENDED]
+            annotations[RESUMED_AT] = str(self._clock.wall_ns())
+        else:
+            return None
+        return changed
+
     def _observe(self, key: Key, service: core.Service) -> Iterator[NodeObserved]:
         policy = stored_policy(self._cidrs.get("", KUBERNETES))
         exposure = ObjectExposure(service.metadata.annotations).of()
@@ -156,6 +201,9 @@ class PublishedPortsReconciler:
         await self._writes.wait_until_cached(key, self._services)
         service = self._services.get(*key)
         if service is None or key not in self._ids:
+            return DONE
+        if (changed := self._following_job(service)) is not None:
+            await self._writes.update(key, changed)
             return DONE
         nodes = list(self._observe(key, service))
         cooldown_ns = cooldown_ns_for(len(nodes))

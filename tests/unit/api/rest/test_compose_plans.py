@@ -115,7 +115,9 @@ def test_the_ports_and_the_workload_of_stopped_containers_are_released():
         elif metadata["name"] == "web-ports":
             metadata.setdefault("annotations", {})["orchestra.dev/ports-suspended"] = "true"
     step = step_for("Job", plan_of(text, stored))
-    patched = [each["object"]["metadata"]["name"] for each in (*step["patches_before"], *step["patches_after"])]
+    patched = [
+        each["object"]["metadata"]["name"] for each in (*step["patches_before"], *step["patches_after"])
+    ]
     assert (step["verb"], patched) == ("start", ["web", "web-ports"])
 
 

@@ -114,4 +114,8 @@ def test_signals_and_paths_are_read_as_docker_does():
     assert {signal_name(text) for text in ("hup", "SIGHUP", "1")} == {"SIGHUP"}
     with pytest.raises(OrchestraError, match="no signal"):
         signal_name("0")
-    assert [split_service(word) for word in ("web:a:b", "./a:b", "-")] == [("web", "a:b"), ("", "./a:b"), ("", "-")]
+    assert [split_service(word) for word in ("web:a:b", "./a:b", "-")] == [
+        ("web", "a:b"),
+        ("", "./a:b"),
+        ("", "-"),
+    ]

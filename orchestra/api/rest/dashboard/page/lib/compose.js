@@ -71,7 +71,8 @@ export function stepsOf(plan) {
 export async function confirmPlan(request, shown, report) {
   report("Checking…");
   // The patches that start containers have the time of their plan.
-  const textOf = (/** @type {Plan} */ plan) => JSON.stringify(stepsOf(plan).map(({ verb, object }) => [verb, object]));
+  const textOf = (/** @type {Plan} */ plan) =>
+    JSON.stringify(stepsOf(plan).map(({ verb, object }) => [verb, object]));
   const current = await fetchPlan(request);
   if (textOf(current) !== textOf(shown)) {
     throw new Error(
