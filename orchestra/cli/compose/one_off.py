@@ -29,8 +29,7 @@ from orchestra.compose.one_off.objects import OneOff, folders_in_claims, plan_on
 from orchestra.compose.one_off.overrides import Overrides, added_notes, with_overrides
 from orchestra.compose.project import Project
 from orchestra.objects import names
-from orchestra.objects.pods.lifecycle.auto_removal import AUTO_REMOVE
-from orchestra.objects.pods.phases import AWAIT_ATTACH
+from orchestra.objects.pods.phases import AUTO_REMOVE, AWAIT_ATTACH
 
 
 async def run_run(session: Session) -> int:

@@ -20,7 +20,7 @@ from orchestra.objects.network.compose.pods import RUN_LABEL
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.docker_options import format_options, parse_options
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
-from orchestra.objects.pods.lifecycle.auto_removal import OWN_SERVICES
+from orchestra.objects.pods.phases import OWN_SERVICES
 from orchestra.pb import core, networking
 
 # The scheduling gate that holds the pod until its own objects are in place.

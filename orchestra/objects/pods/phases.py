@@ -1,4 +1,4 @@
-"""The values of a pod's `status.phase`, and the annotations that control how its containers run."""
+"""The values of a pod's `status.phase`, and the annotations that control how it runs and ends."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -48,6 +48,10 @@ def requested_state(pod: core.Pod, container: str) -> str:
 AWAIT_ATTACH: Final = "orchestra.dev/await-attach"
 # How long such a container, or one with stdinOnce, keeps its output and its exit for its first client.
 AWAIT_ATTACH_SECONDS: Final = 10.0
+# With the value "true", the pod is deleted once it has finished.
+AUTO_REMOVE: Final = "orchestra.dev/auto-remove"
+# The names of Services that the pod owns, separated by commas. They are deleted as soon as it has finished.
+OWN_SERVICES: Final = "orchestra.dev/own-services"
 
 
 def requests_restart(before: Mapping[str, str], after: Mapping[str, str], container: str) -> bool:

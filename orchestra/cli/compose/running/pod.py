@@ -27,8 +27,7 @@ from orchestra.compose.containers import list_containers
 from orchestra.compose.one_off.objects import GATE, OneOff
 from orchestra.objects.kinds import POD, SERVICE
 from orchestra.objects.network import published_ports
-from orchestra.objects.pods.lifecycle.auto_removal import AUTO_REMOVE
-from orchestra.objects.pods.phases import AWAIT_ATTACH, FINISHED
+from orchestra.objects.pods.phases import AUTO_REMOVE, AWAIT_ATTACH, FINISHED
 from orchestra.pb import core
 
 # How often a wait is evaluated again although nothing has changed.

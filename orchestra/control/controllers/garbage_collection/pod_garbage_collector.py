@@ -43,7 +43,7 @@ from orchestra.objects.pods.fencing import (
     needs_long_lease,
     safe_after_ns,
 )
-from orchestra.objects.pods.lifecycle.auto_removal import OWN_SERVICES
+from orchestra.objects.pods.phases import OWN_SERVICES
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.times import ns_of
 from orchestra.pb import core

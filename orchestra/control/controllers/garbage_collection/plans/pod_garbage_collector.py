@@ -10,8 +10,7 @@ from bisect import bisect_left, insort
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.objects.pods.lifecycle.auto_removal import AUTO_REMOVE, OWN_SERVICES
-from orchestra.objects.pods.phases import AWAIT_ATTACH
+from orchestra.objects.pods.phases import AUTO_REMOVE, AWAIT_ATTACH, OWN_SERVICES
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 

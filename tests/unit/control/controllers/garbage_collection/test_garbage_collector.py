@@ -7,7 +7,7 @@ import pytest
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, REPLICA_SET, SERVICE
-from orchestra.objects.pods.lifecycle.auto_removal import AUTO_REMOVE, OWN_SERVICES
+from orchestra.objects.pods.phases import AUTO_REMOVE, OWN_SERVICES
 from orchestra.pb import core, meta
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
 
