@@ -24,6 +24,7 @@ from orchestra.objects.pods.phases import (
     START_QUEUED,
     STATE_PREFIX,
     STOPPED,
+    STOPPED_CONTAINERS,
     requested_state,
 )
 from orchestra.pb import batch, core
@@ -79,7 +80,7 @@ def container_names(workload: ApiObject, services: Collection[str]) -> list[str]
 
 
 def stopped_containers(workload: ApiObject) -> list[str]:
-    return requests.listed_containers(workload.metadata.annotations, requests.STOPPED_CONTAINERS)
+    return requests.listed_containers(workload.metadata.annotations, STOPPED_CONTAINERS)
 
 
 def _of_same_service(obj: ApiObject, workload: ApiObject) -> bool:
@@ -98,7 +99,7 @@ def _published(workload: ApiObject, objects: Iterable[ApiObject]) -> list[core.S
 def hold_patches(workload: ApiObject, names: Iterable[str]) -> list[Patch]:
     """Returns the patch after which these containers do not start in a workload's new pods."""
     stopped = sorted({*stopped_containers(workload), *names})
-    return annotation_patch(workload, {requests.STOPPED_CONTAINERS: ",".join(stopped)})
+    return annotation_patch(workload, {STOPPED_CONTAINERS: ",".join(stopped)})
 
 
 def release_patches(workload: ApiObject, names: Collection[str]) -> list[Patch]:
@@ -106,7 +107,7 @@ def release_patches(workload: ApiObject, names: Collection[str]) -> list[Patch]:
     if not stopped_containers(workload):
         return []
     stopped = [each for each in stopped_containers(workload) if each not in names]
-    return annotation_patch(workload, {requests.STOPPED_CONTAINERS: ",".join(stopped)})
+    return annotation_patch(workload, {STOPPED_CONTAINERS: ",".join(stopped)})
 
 
 def suspension_patches(
@@ -180,7 +181,7 @@ def as_created(objects: Sequence[ApiObject], held: Mapping[str, Collection[str]]
         names = held.get(label, ())
         annotations = {}
         if names and template_of(obj) is not None:
-            annotations = {requests.STOPPED_CONTAINERS: ",".join(sorted(names))}
+            annotations = {STOPPED_CONTAINERS: ",".join(sorted(names))}
         elif names and suspension_patches(workloads[label], names, [obj]):
             annotations = {SUSPENDED: "true"}
         result.append(with_annotations(obj, annotations) if annotations else obj)

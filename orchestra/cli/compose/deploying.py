@@ -44,8 +44,7 @@ from orchestra.compose.requests import annotation_patch
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.published_ports import SUSPENDED
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
-from orchestra.objects.pods.lifecycle.requests import STOPPED_CONTAINERS
-from orchestra.objects.pods.phases import PREDECESSORS
+from orchestra.objects.pods.phases import PREDECESSORS, STOPPED_CONTAINERS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 

@@ -20,8 +20,7 @@ from orchestra.compose.requests import JOB_LABELS
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods import start_order
-from orchestra.objects.pods.lifecycle.requests import STOPPED_CONTAINERS
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import FINISHED, STOPPED_CONTAINERS
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core
 

@@ -21,8 +21,8 @@ from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
-from orchestra.objects.pods.lifecycle import requests, states
-from orchestra.objects.pods.phases import PAUSED_REASON, RESTARTED_REASON, STOPPED_REASON
+from orchestra.objects.pods.lifecycle import states
+from orchestra.objects.pods.phases import PAUSED_REASON, RESTARTED_REASON, STOPPED_CONTAINERS, STOPPED_REASON
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import (
     RESTARTING,
@@ -138,7 +138,7 @@ def of_workload(
     if obj.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, "Being deleted")
     if _is_idle_on_request(obj, pods_per_state):
-        is_stopped = obj.metadata.annotations.get(requests.STOPPED_CONTAINERS)
+        is_stopped = obj.metadata.annotations.get(STOPPED_CONTAINERS)
         return Health(IDLE, "Stopped" if is_stopped else "Stopped or paused")
     if isinstance(obj, batch.Job):
         return _of_job(obj, pods_per_state)
@@ -169,7 +169,7 @@ def _is_idle_on_request(obj: WorkloadOrCronJob, pods_per_state: Mapping[int, int
     """Whether a user has stopped or paused a Compose service."""
     if SERVICE_LABEL not in obj.metadata.labels or any(map(pods_per_state.get, (WELL, BUSY, BAD))):
         return False
-    if obj.metadata.annotations.get(requests.STOPPED_CONTAINERS):
+    if obj.metadata.annotations.get(STOPPED_CONTAINERS):
         return True
     # The pods of a Job are also idle once they have succeeded.
     has_succeeded = isinstance(obj, batch.Job) and obj.status.succeeded > 0

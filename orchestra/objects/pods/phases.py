@@ -22,6 +22,9 @@ STATES: Final = (STOPPED, PAUSED, NO_RESTART)
 # On a pod: stopped containers, separated by commas. The controller `start-order` starts them, and removes
 # this annotation, once the pod's dependencies are met.
 START_QUEUED: Final = "orchestra.dev/start-queued"
+# On a workload: the containers that are stopped in each pod that it creates, separated by commas. It is
+# emptied instead of removed, because a ReplicaSet keeps an annotation that its Deployment has lost.
+STOPPED_CONTAINERS: Final = "orchestra.dev/stopped-containers"
 # On a Job and its pods: a JSON list with the fields of `lifecycle.succession.Predecessor`. A pod takes the
 # first of them that is on its node, in its namespace, and has no successor yet.
 PREDECESSORS: Final = "orchestra.dev/predecessors"

@@ -7,8 +7,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.ownership import OwnershipPlan, controller_reference
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.pods.labels import labels_of
-from orchestra.objects.pods.lifecycle.succession import inherit
-from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, STOPPED_CONTAINERS
 from orchestra.objects.pods.readiness import is_ready as is_ready
 from orchestra.objects.temporary_replicas import replaceable_condition
 from orchestra.objects.times import ns_of
@@ -49,7 +48,10 @@ def pod_from_template(owner: WorkloadObject) -> core.Pod:
         metadata.labels[key] = value
     for key, value in template.metadata.annotations.items():
         metadata.annotations[key] = value
-    inherit(pod, owner.metadata.annotations)
+    if STOPPED_CONTAINERS in owner.metadata.annotations or PREDECESSORS in owner.metadata.annotations:
+        from orchestra.objects.pods.lifecycle.succession import inherit
+
+        inherit(pod, owner.metadata.annotations)
     metadata.finalizers.extend(template.metadata.finalizers)
     metadata.ownerReferences.append(controller_reference(owner))
     return pod

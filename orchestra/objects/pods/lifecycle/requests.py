@@ -1,6 +1,6 @@
 """The annotations with which a user stops, pauses and signals the containers of a running pod.
 
-They apply to containers with Docker options. `phases.py` has those that every agent needs to know.
+They apply to containers with Docker options. `phases.py` has those that every process needs to know.
 See docs/reference/docker-options.md.
 """
 
@@ -17,9 +17,6 @@ from orchestra.pb import core
 SIGNAL_PREFIX: Final = "signal.orchestra.dev/"
 # On a pod: the grace period in seconds for the stops and restarts that annotations request.
 STOP_TIMEOUT: Final = "orchestra.dev/stop-timeout"
-# On a workload: the containers that are stopped in each pod that it creates, separated by commas. It is
-# emptied instead of removed, because a ReplicaSet keeps an annotation that its Deployment has lost.
-STOPPED_CONTAINERS: Final = "orchestra.dev/stopped-containers"
 
 
 def listed_containers(annotations: Mapping[str, str], key: str) -> list[str]:

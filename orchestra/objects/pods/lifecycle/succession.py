@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects.pods.lifecycle import requests
-from orchestra.objects.pods.phases import PREDECESSORS, STATE_PREFIX, STOPPED
+from orchestra.objects.pods.phases import PREDECESSORS, STATE_PREFIX, STOPPED, STOPPED_CONTAINERS
 from orchestra.pb import core
 
 _WEIGHT_MAX: Final = 100
@@ -46,9 +46,9 @@ def predecessors_in(annotations: Mapping[str, str]) -> list[Predecessor]:
 def inherit(pod: core.Pod, workload_annotations: Mapping[str, str]) -> None:
     """Applies a workload's annotations STOPPED_CONTAINERS and PREDECESSORS to a pod that it creates."""
     annotations = pod.metadata.annotations
-    for name in requests.listed_containers(workload_annotations, requests.STOPPED_CONTAINERS):
+    for name in requests.listed_containers(workload_annotations, STOPPED_CONTAINERS):
         annotations[STATE_PREFIX + name] = STOPPED
-    predecessors = predecessors_in(workload_annotations) if PREDECESSORS in workload_annotations else []
+    predecessors = predecessors_in(workload_annotations)
     if not predecessors:
         return
     annotations[PREDECESSORS] = workload_annotations[PREDECESSORS]
