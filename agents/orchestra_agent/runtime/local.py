@@ -360,7 +360,7 @@ class LocalRuntime:
             container=container,
             argv=list(argv),
             timeout_ms=max(1, int(timeout_s * 1000)),
-            overrides={"user": user, "cwd": "", "env": {}} if user else None,
+            overrides=_overrides(CommandSettings(user, "", {}) if user else None),
         )
         return ExecResult(reply["code"], reply["output"], reply["timed_out"])
 

@@ -155,13 +155,6 @@ class ExecuteRequest(ContainerRequest):
     argv: list[str]
 
 
-class ExecuteSyncRequest(ExecuteRequest):
-    """The form of `execute` for probes and hooks. The reply comes when the command has ended."""
-
-    # The command is killed after this time.
-    timeout_ms: int
-
-
 class CommandOverrides(TypedDict):
     """The settings in which a command differs from its container. "" keeps the container's."""
 
@@ -170,6 +163,14 @@ class CommandOverrides(TypedDict):
     cwd: str
     # These are added to the container's variables.
     env: dict[str, str]
+
+
+class ExecuteSyncRequest(ExecuteRequest):
+    """The form of `execute` for probes and hooks. The reply comes when the command has ended."""
+
+    # The command is killed after this time.
+    timeout_ms: int
+    overrides: CommandOverrides | None
 
 
 class ExecuteStreamingRequest(ExecuteRequest):
