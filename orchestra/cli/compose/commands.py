@@ -5,6 +5,7 @@ or the registry's client.
 """
 
 import importlib
+import os
 from typing import Final
 
 from orchestra.cli.command import Command
@@ -73,6 +74,8 @@ def _subcommand(
     flags: tuple[Flag, ...],
     examples: str = "",
     usage: str = "[options] [SERVICE...]",
+    *,
+    is_short_read: bool = False,
 ) -> Command:
     """Returns a subcommand that runs the function `run_NAME` of a module in this package."""
 
@@ -83,10 +86,22 @@ def _subcommand(
 
     letters = {flag.short for flag in flags}
     shared = (flag._replace(short="") if flag.short in letters else flag for flag in PROJECT_FLAGS)
-    takes_command = "COMMAND" in usage
     return Command(
-        f"compose {name}", summary, usage, (*flags, *shared), examples, run, takes_command=takes_command
+        f"compose {name}",
+        summary,
+        usage,
+        (*flags, *shared),
+        examples,
+        run,
+        takes_command="COMMAND" in usage,
+        suits_blocking_client=_is_repeatable if is_short_read else None,
     )
+
+
+def _is_repeatable(session: Session) -> bool:
+    """Whether the command can start over, as it does if the blocking client fails: it reads no pipe."""
+    options = session.options
+    return all(os.path.isfile(path) for path in (*options.file, *options.env_file))
 
 
 _UP: Final = _subcommand(
@@ -148,6 +163,7 @@ _PS: Final = _subcommand(
             choices=("created", "running", "restarting", "removing", "exited", "paused", "dead"),
         ),
     ),
+    is_short_read=True,
 )
 _LOGS: Final = _subcommand(
     "logs",
@@ -408,6 +424,7 @@ _SUBCOMMANDS: Final = (
             _switch("quiet", "Print only the names.", "q"),
         ),
         usage="[options]",
+        is_short_read=True,
     ),
 )
 

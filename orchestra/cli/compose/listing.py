@@ -10,8 +10,7 @@ from typing import Final, TypedDict
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.projects import WORKLOAD_KINDS, Workload, find_project
-from orchestra.cli.compose.workloads import is_stopped
+from orchestra.cli.compose.projects import WORKLOAD_KINDS, Workload, find_project, is_stopped
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.compose.containers import ServiceContainer, list_containers
@@ -255,13 +254,13 @@ async def run_ls(session: Session) -> int:
     def counter_of(metadata: meta.ObjectMeta) -> Counter[str]:
         return projects.setdefault((metadata.labels[PROJECT_LABEL], metadata.namespace), Counter())
 
-    for pod in await client.list(POD, namespace, labels=PROJECT_LABEL):
+    for pod in (await client.list(POD, namespace, labels=PROJECT_LABEL)).items:
         for each in list_containers([pod]):
             counter_of(pod.metadata)[each.state] += 1
             if each.state != "exited" and not each.is_held:
                 active.add((pod.metadata.labels[PROJECT_LABEL], pod.metadata.namespace))
     for kind in WORKLOAD_KINDS:
-        for workload in await client.list(kind, namespace, labels=PROJECT_LABEL):
+        for workload in (await client.list(kind, namespace, labels=PROJECT_LABEL)).items:
             if is_stopped(workload):
                 counter_of(workload.metadata)["exited"] += len(containers_of(workload.spec.template))
     rows = [

@@ -18,6 +18,7 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, containers_of, label_value, namespace_of
+from orchestra.compose.conversion.stopping import STOPPED
 from orchestra.compose.loading import DiskReader, load_project
 from orchestra.compose.project import ComposeError, Project
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, POD, STATEFUL_SET, Kind
@@ -69,6 +70,15 @@ class DeployedProject:
 def services_of(workload: Workload) -> list[str]:
     """Returns the services in a workload's pod. There are several if they share a network namespace."""
     return [origin.service for origin in containers_of(workload.spec.template).values()]
+
+
+def is_stopped(workload: Workload) -> bool:
+    """Whether `compose stop` has removed the pods of a workload."""
+    if isinstance(workload, batch.Job):
+        return workload.spec.suspend
+    if isinstance(workload, apps.DaemonSet):
+        return STOPPED in workload.spec.template.spec.nodeSelector
+    return STOPPED in workload.metadata.annotations and not workload.spec.replicas
 
 
 def namespace_for(session: Session, project_name: str) -> str:

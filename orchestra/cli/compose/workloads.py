@@ -12,7 +12,7 @@ from typing import Final
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
 from orchestra.cli.compose.control.watching import pods_when
-from orchestra.cli.compose.projects import DeployedProject, Workload
+from orchestra.cli.compose.projects import DeployedProject, Workload, is_stopped
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.compose.conversion.stopping import STOPPED, resume_patch
@@ -26,15 +26,6 @@ from orchestra.pb import apps, batch, core
 
 # How long a deletion may take beyond the pods' grace period.
 _DELETION_SECONDS: Final = 60
-
-
-def is_stopped(workload: Workload) -> bool:
-    """Whether `compose stop` has removed the pods of a workload."""
-    if isinstance(workload, batch.Job):
-        return workload.spec.suspend
-    if isinstance(workload, apps.DaemonSet):
-        return STOPPED in workload.spec.template.spec.nodeSelector
-    return STOPPED in workload.metadata.annotations and not workload.spec.replicas
 
 
 def is_finished(workload: Workload) -> bool:

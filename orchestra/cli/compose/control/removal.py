@@ -7,7 +7,7 @@ from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control import watching
 from orchestra.cli.compose.control.stopping import stop_services
 from orchestra.cli.compose.lifecycle import Volumes, take_down
-from orchestra.cli.compose.projects import Workload, find_project, progress_of, services_of
+from orchestra.cli.compose.projects import Workload, find_project, is_stopped, progress_of, services_of
 from orchestra.cli.session import Session
 from orchestra.compose import requests
 
@@ -42,7 +42,7 @@ async def run_rm(session: Session) -> int:
 
 def _is_idle(workload: Workload, services: list[str], snapshot: watching.Snapshot) -> bool:
     """Whether the containers of these services do not run, and are not about to."""
-    if workloads.is_stopped(workload) or workloads.is_finished(workload):
+    if is_stopped(workload) or workloads.is_finished(workload):
         return True
     is_held = set(requests.stopped_containers(workload)).issuperset(
         requests.container_names(workload, services)

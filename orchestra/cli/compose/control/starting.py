@@ -11,7 +11,14 @@ from orchestra.cli.compose.control import watching
 from orchestra.cli.compose.control.stopping import grace_seconds_of
 from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, key_of, send
 from orchestra.cli.compose.data.noticing import check_folders
-from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
+from orchestra.cli.compose.projects import (
+    DeployedProject,
+    Workload,
+    find_project,
+    is_stopped,
+    progress_of,
+    services_of,
+)
 from orchestra.cli.compose.startup import Expectations, dependencies_of, describe_exit
 from orchestra.cli.compose.waiting import wait_for_services
 from orchestra.cli.local.progress import ProgressPrinter
@@ -96,7 +103,7 @@ async def start(deployed: DeployedProject, snapshot: Snapshot, selected: Sequenc
         for workload in (obj for obj in stage if isinstance(obj, Workload)):
             if isinstance(workload, batch.Job) and workloads.is_finished(workload):
                 await _run_again(deployed, workload, snapshot)
-            elif workloads.is_stopped(workload):
+            elif is_stopped(workload):
                 await workloads.resume(deployed, workload)
 
 

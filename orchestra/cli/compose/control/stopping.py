@@ -9,7 +9,14 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control import watching
 from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, has_old_agent, send
-from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
+from orchestra.cli.compose.projects import (
+    DeployedProject,
+    Workload,
+    find_project,
+    is_stopped,
+    progress_of,
+    services_of,
+)
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import watch_objects_until
@@ -178,7 +185,7 @@ async def wait_until_created(
     while True:
         snapshot = await watching.read_snapshot(deployed)
         held = [each for each in snapshot.workloads(services) if requests.stopped_containers(each)]
-        held = [each for each in held if not workloads.is_stopped(each) and not workloads.is_finished(each)]
+        held = [each for each in held if not is_stopped(each) and not workloads.is_finished(each)]
         obstacle = next(filter(None, (_why_not_created(each, snapshot) for each in held)), "")
         if not obstacle:
             await _stop_on_old_agents(deployed, held, snapshot.pods, progress, None)

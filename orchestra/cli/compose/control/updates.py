@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from orchestra.cli.compose import workloads
-from orchestra.cli.compose.projects import Workload
+from orchestra.cli.compose.projects import Workload, is_stopped
 from orchestra.compose import requests
 from orchestra.compose.conversion import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.compose.conversion.context import object_key
@@ -107,7 +107,7 @@ def _is_same(old: Workload, new: Workload) -> bool:
 
 def _scale_patches(old: Workload, new: Workload, *, starts: bool) -> list[Patch]:
     """Returns the patches that give a kept workload its pods back, in the new number."""
-    if workloads.is_stopped(old):
+    if is_stopped(old):
         return [Patch(old, resume_patch(old, keeps_replicas=False))] if starts else []
     scalable = (apps.Deployment, apps.StatefulSet)
     if isinstance(old, scalable) and isinstance(new, scalable) and old.spec.replicas != new.spec.replicas:
@@ -120,7 +120,7 @@ def _without_starts(
 ) -> Steps:
     held = {
         label: requests.stopped_containers(unchanged[label])
-        if label in unchanged and not workloads.is_stopped(unchanged[label])
+        if label in unchanged and not is_stopped(unchanged[label])
         else requests.container_names(new, ())
         for label, new in wanted.items()
     }
