@@ -1,4 +1,7 @@
-"""Pods with images that a release has started run on under today's agent, and restart as today's do."""
+"""Pods with images that a release has started run on under today's agent, and restart as today's do.
+
+The same holds for Compose projects.
+"""
 
 import subprocess
 from pathlib import Path
@@ -7,9 +10,10 @@ import pytest
 
 from tests.images import busybox
 from tests.needs import needs_root, require
+from tests.released.compose_projects import ComposeProjects
 from tests.released.group import reset_agent
 from tests.released.site import ROOT, Site
-from tests.released.versions import live_versions, old_code
+from tests.released.versions import is_at_least, live_versions, old_code
 from tests.waiting import until
 
 pytestmark = needs_root
@@ -66,11 +70,14 @@ async def test_a_pod_with_an_image_runs_on(version: str, tmp_path: Path) -> None
                 lambda said: said[:-2] == [*pids, "p"] and said[-1] == word,
             )
 
+        projects = ComposeProjects(site, MASTER) if is_at_least(version, "0.6.0") else None
         await start(old)
         try:
             await typed("push", "image.tar", "box:1", code=old)
             await typed("apply", "-f", "objects.yaml", code=old)
             await sees([first_pid], "old", old)
+            if projects is not None:
+                await projects.deploy(old)
             for name in ("n", "m"):
                 await site.stop(name)
             await start(ROOT)
@@ -80,6 +87,9 @@ async def test_a_pod_with_an_image_runs_on(version: str, tmp_path: Path) -> None
             await typed("exec", "p", "--", "touch", "/data/end")
             await sees([first_pid, "1"], "new")
             await typed("delete", "pod", "p")
+            if projects is not None:
+                await projects.check()
+                await typed("delete", "namespace", "wiki", "proxy")
             await until(lambda: not list((tmp_path / "n/pods").iterdir()))
         finally:
             await reset_agent(site, "n")

@@ -164,7 +164,13 @@ class _Migration:
             )
             raise OrchestraError(f"Docker at {self._docker.address} has no project {project.name}{advice}")
         self._check_folder(own)
-        folders = {identity: path for identity, path in bind_sources(project).items() if os.path.isdir(path)}
+        mounted = {mount.source for each in own for mount in each.mounts}
+        is_local = self._docker.address.startswith(engine.UNIX)
+        folders = {
+            identity: path
+            for identity, path in bind_sources(project).items()
+            if path in mounted or (is_local and os.path.isdir(path))
+        }
         return DockerState(containers, found, folders, await self._starts(own))
 
     def _check_folder(self, containers: Sequence[DockerContainer]) -> None:

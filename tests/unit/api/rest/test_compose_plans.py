@@ -205,3 +205,12 @@ def test_the_name_of_a_new_secret_is_salted():
     text = "services: {a: {image: a, environment: {DB_PASSWORD: guess}}}"
     objects = [step["object"] for _ in range(2) for step in plan_of(text)["apply"]]
     assert len({each["metadata"]["name"] for each in objects if each["kind"] == "Secret"}) == 2
+
+
+def test_an_image_that_the_browser_has_read_is_pinned_and_keeps_its_volumes():
+    settings = {"volumes": ["/state"], "ports": [], "health_test": [], "digest": f"sha256:{'1' * 64}"}
+    plan = plan_of(DATABASE, images={"postgres:17": settings})
+    [container] = step_for("StatefulSet", plan)["object"]["spec"]["template"]["spec"]["containers"]
+    assert (container["image"], plan["unread_images"]) == (f"postgres:17@{settings['digest']}", [])
+    assert "/state" in [each["mountPath"] for each in container["volumeMounts"]]
+    assert verbs(plan_of(DATABASE, plan)["apply"])["StatefulSet"] == "unchanged"
