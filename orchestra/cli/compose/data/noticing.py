@@ -203,7 +203,10 @@ def _remedy(here: ProjectHere, containers: Sequence[DockerContainer]) -> str:
             f"`docker compose -p {name} down`."
         )
     names = " ".join(dict.fromkeys(each.name for each in containers))
-    return f"Stop it permanently with `docker update --restart=no {names} && docker stop {names}`."
+    return (
+        f"Stop it permanently with `docker update --restart=no {names} && docker stop {names}`. If it is "
+        "this project's, `sudo orchestra compose migrate` moves the project over."
+    )
 
 
 def check_no_unfinished_copy(deployed: DeployedProject, target: Target) -> None:
