@@ -502,7 +502,9 @@ class PodWorker(MessageActor[Message]):
         returns = self._is_shutdown and not metadata.HasField("deletionTimestamp")
         keeps_files = returns and DOCKER_OPTIONS in metadata.annotations
         async with self._runner.linking_log:
-            await asyncio.to_thread(self.directory.remove_volumes if keeps_files else self.directory.remove)
+            await asyncio.to_thread(
+                self.directory.remove_until_next_start if keeps_files else self.directory.remove
+            )
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
         # This makes the agent forget the pod and its worker.

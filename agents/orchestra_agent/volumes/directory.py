@@ -243,10 +243,10 @@ class PodDirectory:
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         remove_tree(self.path)
 
-    def remove_volumes(self) -> None:
-        """Like `remove`, but keeps the containers' files and logs for the pod's next start on this node."""
+    def remove_until_next_start(self) -> None:
+        """Like `remove`, but keeps the containers' files, logs and emptyDirs, as a power cut does."""
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
-        for name in ("volumes", "links", "used", "secrets", "account"):
+        for name in ("links", "used", "secrets", "account"):
             remove_tree(self.path / name)
 
 
