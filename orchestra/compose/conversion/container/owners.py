@@ -55,7 +55,8 @@ def with_permissions(
         mode = int(reference["mode"], 8) & 0o777 if "mode" in reference else READABLE
         content = content._replace(files=[file._replace(mode=mode) for file in content.files])
     is_private = any(not file.mode & stat.S_IROTH for file in content.files)
-    is_users_own = member.service.get("user", "").partition(":")[0] == str(options[0]["uid"])
+    user = member.service.get("user", "").partition(":")[0]
+    is_users_own = user == str(options[0]["uid"])
     if is_private and not is_users_own and _is_deployed_readable(context, member, target):
         context.info(
             path,
@@ -63,6 +64,12 @@ def with_permissions(
             "owner and the mode that it has under Docker",
         )
         return _readable(content)
+    is_only_for_owner = all(not file.mode & (stat.S_IRGRP | stat.S_IROTH) for file in content.files)
+    if is_private and is_only_for_owner and user.isdecimal() and member.has_other_user and not is_users_own:
+        remedy = "change the file's owner or mode" if is_file else "set `uid` or `mode`"
+        context.warn(
+            path, f"the user {user} cannot read it, since only the user {options[0]['uid']} may: {remedy}"
+        )
     if options != [FileOptions(target=target, uid=0, gid=0)]:
         member.options.setdefault("files", []).extend(options)
     return content

@@ -76,6 +76,7 @@ def test_pod_security_allows_neither_a_weight_nor_swap():
         ("mem_limit: 10m, mem_reservation: 20m", "error", "mem_reservation: reserves more memory"),
         ("volumes: [/a], configs: [{source: c, target: /a}]", "warning", "something else is mounted at /a"),
         ("configs: [{source: c, target: /}]", "error", "needs a `target` other than /"),
+        ("user: '7', configs: [{source: c, mode: 0400}]", "warning", "the user 7 cannot read it"),
         ("mem_swappiness: 101", "error", "between 0 and 100"),
     ],
 )
