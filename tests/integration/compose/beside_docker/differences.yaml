@@ -66,3 +66,7 @@
   where: {scenario: names, aspect: interfaces without a network}
 - reason: resolv.conf names the node's DNS server, and has the project's namespace in its search list. 127.0.0.11 answers too.
   where: {scenario: names, aspect: 'resolv.conf (nameserver|search|options)'}
+
+# Commands.
+- reason: A missing program fails the start also with `init`. Docker starts its init, which exits with 127.
+  where: {scenario: commands, step: run, aspect: missing program, orchestra: 1, docker: 127}
