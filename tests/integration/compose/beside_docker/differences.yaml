@@ -70,3 +70,5 @@
 # Commands.
 - reason: A missing program fails the start also with `init`. Docker starts its init, which exits with 127.
   where: {scenario: commands, step: run, aspect: missing program, orchestra: 1, docker: 127}
+- reason: Messages name a container as its prefix in `logs` does, without the project.
+  where: {scenario: lifecycle, step: rm, aspect: output, orchestra: Going to remove once-1}

@@ -4,7 +4,7 @@ files:
   compose.yaml: |
     services:
       app: {image: settings, init: true, entrypoint: '', command: sleep 1d, stop_signal: SIGTERM, environment: {OWN: service}}
-      fails: {image: probe, command: [sh, -c, 'sleep 2; echo failing; exit 4'], profiles: [other]}
+      fails: {image: probe, command: [sh, -c, 'sleep 1; echo failing; exit 4'], profiles: [other]}
       silent: {image: probe, command: echo silent, attach: false, profiles: [other]}
 steps:
   up: compose up -d; compose ps --services; compose config --services
@@ -22,6 +22,7 @@ steps:
   run streams: printf 'a\0b\r\nno newline' | compose run --rm -T --entrypoint cat app | od -An -c
   exit code from: 'compose up --exit-code-from fails fails >/dev/null || echo "status: $?"'
   attach: compose up silent fails | grep '|' | sed 's/.*| //'
-  wait: 'compose start fails; compose wait fails >/dev/null || echo "status: $?"'
+  # Docker's `wait` fails if the container has exited before it.
+  wait: await 'compose start fails; compose wait fails; [ $? = 4 ]'
   unknown service: 'compose logs nothing || echo "status: $?"'
   after: states
