@@ -186,5 +186,6 @@ def test_a_project_follows_its_folder_to_a_new_node():
         plan_folder(saved, saved, "shop", others, "")
     for each in objects:
         relocate(each, plan_folder(saved, saved, "shop", others, "n3"))
-    assert b"n1" not in b"".join(each.SerializeToString() for each in objects)
+    # Only the record of the machine from which the project was deployed still names the lost node.
+    assert b"".join(each.SerializeToString() for each in objects).count(b"n1") == 1
     assert run(text, after=objects, nodes=others).nodes("app") == ["n3"]
