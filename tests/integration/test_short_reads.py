@@ -65,6 +65,16 @@ async def test_short_read_imports_few_modules(shell: Shell) -> None:
     assert set(HEAVY) & set(modules.split()) == set()
 
 
+@pytest.mark.parametrize("line", ["compose -p shop ps --all", "compose ls --all"])
+async def test_listing_a_compose_project_needs_no_asyncio(shell: Shell, line: str) -> None:
+    await shell.good("create namespace shop")
+    await shell.good(f"apply -n shop -f {shell.file('pod.yaml', POD)}")
+    await shell.good("label -n shop pod web orchestra.dev/compose-project=shop")
+    then = "print('asyncio' in sys.modules, file=sys.stderr)"
+    found = await orchestra(*line.split(), "--server", shell.master.address, then=then)
+    assert found == (0, await shell.good(line), "False\n")
+
+
 async def test_second_master_is_asked_when_the_first_refuses(shell: Shell) -> None:
     await shell.good(f"apply -f {shell.file('pod.yaml', POD)}")
     with socket.create_server(("127.0.0.1", 0)) as server:
