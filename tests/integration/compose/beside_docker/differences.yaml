@@ -6,6 +6,7 @@
   seen in: container
 - reason: Kubernetes allows only lower case in a host name. Both spellings resolve.
   where: {scenario: container, aspect: 'overrides-1 (hostname|variable HOSTNAME)', orchestra: given-name}
+  warning: '`hostname` prints given-name'
 - reason: With the host's network, a container follows the host's name. Docker copies the name at the start.
   where: {scenario: container, aspect: host-1 namespace uts}
 - reason: Every container in Kubernetes has a file for its termination message.
