@@ -243,13 +243,19 @@ def test_docker_options_work_or_are_reported(laptop: Laptop) -> None:
         "ulimits": {"nofile": [100, -1]},
         "tmpfs": [{"target": "/t", "uid": 5}],
         "devices": [{"source": "/dev/zero", "target": "/dev/z"}],
+        "files": [{"target": "/key", "uid": 999, "gid": 7, "writable": True}],
     }
     container = {
         "image": "redis:7",
         "command": ["sh", "-c", "echo -n x >> /tmp/runs; exec sleep 1000"],
-        "volumeMounts": [{"name": "seed", "mountPath": "/data"}],
+        "volumeMounts": [
+            {"name": "seed", "mountPath": "/data"},
+            {"name": "key", "mountPath": "/key", "subPath": "key"},
+        ],
     }
-    made = pod("docker", "n1", container, volumes=[{"name": "seed", "emptyDir": {}}])
+    laptop.orchestra("create", "secret", "generic", "key", "--from-literal=key=a")
+    secret = {"name": "key", "secret": {"secretName": "key", "defaultMode": 0o600}}
+    made = pod("docker", "n1", container, volumes=[{"name": "seed", "emptyDir": {}}, secret])
     made["metadata"]["annotations"] = {"orchestra.dev/docker-options": json.dumps({"main": options})}
     (laptop.folder / "docker.json").write_text(json.dumps(made))
     laptop.orchestra("apply", "-f", str(laptop.folder / "docker.json"), "--wait")
@@ -259,9 +265,11 @@ def test_docker_options_work_or_are_reported(laptop: Laptop) -> None:
     assert laptop.sh("docker", f"{script}; head -c 1 /dev/z | wc -c").splitlines() == [
         "999", "101", "docker.example.test", "77", "100", "999 0", "5 0", "1",
     ]  # fmt: skip
+    assert laptop.sh("docker", "echo -n b >> /key; stat -c '%a %u:%g' /key").split() == ["600", "999:7"]
     laptop.orchestra("annotate", "pod", "docker", "orchestra.dev/restart-requested=1")
     until(lambda: laptop.pods()["docker"]["containerStatuses"][0], lambda s: s["restartCount"] and s["ready"])
     until(lambda: laptop.sh("docker", "cat /tmp/runs"), "xx".__eq__)
+    assert laptop.sh("docker", "cat /key") == "ab"
     copy = ("exec", "docker", "--", "orchestra.dev/copy", "get", "/tmp/runs", "links", "any")
     assert "\0xx\0" in laptop.orchestra(*copy)
     requests = ("state.orchestra.dev/main=no-restart", "signal.orchestra.dev/main=SIGUSR1")
