@@ -6,6 +6,7 @@ import json
 import os
 import sys
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
@@ -126,6 +127,10 @@ def _mount_of(worker: PodWorker, wanted: core.VolumeMount) -> VolumeMount | None
     except (VolumeFailure, OSError):
         return None
     is_finished = worker.state.stage in (Stage.CLOSING, Stage.CLOSED)
+    if mount.kind == "secrets":
+        # Only the agent writes there, so a subPath needs no check. That would need /proc/self, which the
+        # helper lacks in the namespace of a rootless spawner.
+        mount = replace(mount, volume=mount.source)
     if mount.kind in SPAWNER_KINDS:
         return None if is_finished else mount
     volume = next(each for each in pod.spec.volumes if each.name == wanted.name)
