@@ -209,7 +209,11 @@ def _apply_security_option(security: core.SecurityContext, option: str) -> str:
             security.seccompProfile.type = "Unconfined"
         case "apparmor", "unconfined":
             security.appArmorProfile.type = "Unconfined"
-        case ("no-new-privileges", "false" | "0") | ("seccomp", "builtin") | ("apparmor", "docker-default"):
+        case (
+            ("no-new-privileges", "false" | "0")
+            | ("seccomp", "builtin")
+            | ("apparmor", "docker-default" | "")
+        ):
             pass
         case "label", "disable":
             # Containers get no SELinux label in any case.

@@ -132,17 +132,26 @@ def _set_dns(context: Context, group: Group, member: Member) -> None:
     spec = group.template.spec
     service = member.service
     for domain in service.get("dns_search", ()):
-        if domain != "." and domain.lower() not in spec.dnsConfig.searches:
+        if domain in ("", ".") or domain.lower() in spec.dnsConfig.searches:
+            continue
+        if names.search_domain(domain.lower()) is None:
             spec.dnsConfig.searches.append(domain.lower())
+        else:
+            context.warn(member.path("dns_search"), f'"{domain}" is left out, since it is no domain name')
     for option in service.get("dns_opt", ()):
         name, _, value = option.partition(":")
-        if (name, value) != ("ndots", "0"):
+        if name and (name, value) != ("ndots", "0"):
             # That is Docker's default. Here it would keep musl from finding services through the search list.
             spec.dnsConfig.options.add(name=name, value=value or None)
     servers = list(dict.fromkeys(service.get("dns", ())))
     if not servers or spec.dnsConfig.nameservers:
         return
     path = member.path("dns")
+    for server in servers:
+        try:
+            ip_address(server)
+        except ValueError:
+            context.error(path, f'"{server}" is not an IP address')
     # Docker answers for the project's names itself, and forwards only other names to these servers.
     needs_cluster_dns = len(context.services) > len(group.members) or bool(shared_networks(context, group))
     if spec.hostNetwork or not needs_cluster_dns:

@@ -78,6 +78,8 @@ def test_pod_security_allows_neither_a_weight_nor_swap():
         ("configs: [{source: c, target: /}]", "error", "needs a `target` other than /"),
         ("user: '7', configs: [{source: c, mode: 0400}]", "warning", "the user 7 cannot read it"),
         ("mem_swappiness: 101", "error", "between 0 and 100"),
+        ("dns: [nas]", "error", 'dns: "nas" is not an IP address'),
+        ("dns_search: [a b], dns_opt: [''], security_opt: [apparmor=]", "warning", '"a b" is left out'),
     ],
 )
 def test_values_that_cannot_be_applied(keys, level, message):

@@ -282,7 +282,7 @@ def test_an_error_has_its_file_line_and_key(keys: str, message: str) -> None:
 
 def test_what_only_the_api_server_would_refuse_is_an_error_too() -> None:
     assert "compose.yaml:2: services.app: gives an invalid Job" in run(
-        service("dns: [nas]"), may_fail=True
+        service(f"dns_search: {[f'd{number}' for number in range(40)]}"), may_fail=True
     ).notes("error")
 
 
