@@ -37,6 +37,8 @@ class NodeExposure(Actor):
         self._topology = topology
         self._state = state
         self._machine = read_machine()
+        # Whether `state` is from a master's message. The topology has that message before `update` is called.
+        self._has_policy = False
 
     @property
     def _is_local_cluster(self) -> bool:
@@ -65,13 +67,14 @@ class NodeExposure(Actor):
         if self._settings.health_port:
             ports.append(HostPort("", "TCP", self._settings.health_port))
         self._state.set_host_ports(AGENT, HostPorts(tuple(ports), default=defaults.of_agent_port(place)))
+        self._has_policy = bool(topology.cluster.service_cidrs) and node is not None
 
     def is_forbidden_at_agent(self, client: str) -> bool:
         """Whether the agent's own ports are private, and the client with this IP address is a stranger."""
         if not self._state.clients.is_stranger_peer(client):
             return False
         # Before a master's first message, the missing policy does not mean that the cluster has none.
-        if not self._topology.cluster.service_cidrs:
+        if not self._has_policy:
             return self._state.view.place.is_public
         return bool(self._state.private_host_ports(AGENT))
 
