@@ -140,7 +140,8 @@ async def _request(address: str, port: int, route: IngressRoute) -> tuple[int, s
     except (OSError, EOFError):
         return 0, "the connection has ended without an answer", True
     finally:
-        writer.close()
+        # Closing TLS waits for the server, which may take longer than the caller's event loop runs.
+        writer.transport.abort()
     # An answer that is not HTTP is reported like the proxy's 502.
     status = int(found[1]) if found else 502
     problem = f"{_PROXY_ERRORS[status]} ({status})" if status in _PROXY_ERRORS else ""
