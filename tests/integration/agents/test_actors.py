@@ -59,7 +59,7 @@ async def wake_all(agent: Agent) -> None:
         *(parts.devices.devices, parts.devices.claims, parts.csi, parts.mirrors, parts.long_lease),
         *(parts.kept_logs, parts.loads, parts.sites, parts.ingress, parts.vpn, parts.published_ports),
         *(parts.component_metrics, parts.network.mesh.node, parts.network.policies.enforcer),
-        *(parts.traffic_probes, parts.faults),
+        *(parts.traffic_probes, parts.faults, parts.docker_sockets, parts.network.pods.separator),
     )
     for feature in features:
         await feature.get()
