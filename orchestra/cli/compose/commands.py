@@ -130,7 +130,7 @@ _SUBCOMMANDS: Final = (
             switch("remove-orphans", "Accepted and ignored: all services of the project are removed."),
             Flag(
                 "rmi",
-                "Also remove the services' images, or only those that were built and have no `image`.",
+                "Also remove the services' images. local removes only built images without an `image` key.",
                 choices=("all", "local"),
             ),
             TIMEOUT,

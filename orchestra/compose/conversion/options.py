@@ -88,7 +88,7 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
 
 
 def _own_sysctls(context: Context, group: Group, member: Member) -> dict[str, str]:
-    """Returns a service's sysctls, except those that would change its node."""
+    """Returns a service's sysctls, without any sysctl that would change its node."""
     shared: list[tuple[str, tuple[str, ...]]] = []
     if group.leader.service.get("network_mode") == "host":
         shared.append(("network_mode", ("net.",)))

@@ -94,7 +94,7 @@ class Target:
     # The stored objects of KINDS_IN_NAMESPACE and KINDS_OUTSIDE_NAMESPACE, or None without a cluster. If the
     # caller may read them, it adds the Namespace and the PersistentVolumes of the claims.
     existing: Sequence[ApiObject] | None = None
-    # Those that have the name of one of the project's volumes, or None if the caller cannot look for them.
+    # Other projects' claims that are named like a volume of this one, or None if the caller cannot list them.
     foreign_claims: Sequence[ForeignClaim] | None = ()
     # The data that the caller is about to copy into new claims: the names of volumes, even of external ones,
     # and the identities of folders.

@@ -29,7 +29,7 @@ class LocalComposePod(NamedTuple):
 
 
 class ComposePods:
-    """The Compose pods of the cluster, as the leader sends them, and those that this node runs.
+    """Holds the leader's list of the cluster's Compose pods, and this node's own Compose pods.
 
     They are not saved on disk. Until a master has answered, a restarted agent knows only its own.
     """

@@ -69,7 +69,7 @@ class ContainerView:
             self._events_bytes -= self._events.popleft().container.ByteSize()
 
     def first_event_since(self, time_ns: int) -> int:
-        """Returns the number of the first event at or after a time, among those that may be repeated."""
+        """Returns the number of the first replayable event at or after a time."""
         recent_count = sum(each.time_ns >= time_ns for each in self._events)
         return max(self._first_repeatable, self.next_event - recent_count)
 

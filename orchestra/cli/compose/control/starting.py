@@ -73,7 +73,7 @@ def _named_or_enabled(session: Session, project: Project | None) -> list[str]:
 
 
 def _select(deployed: DeployedProject, snapshot: Snapshot, services: Sequence[str]) -> list[Selection]:
-    """Returns the containers of these services, or of all, and those that they need in their pods."""
+    """Returns the containers of these services, or of all, with their dependencies in the same pod."""
     selected = []
     for workload in snapshot.workloads(services):
         spec = workload.spec.template.spec

@@ -59,7 +59,7 @@ async def stop_services(
     *,
     outcome: str = "Stopped",
 ) -> None:
-    """Stops these services or all, each before those that it depends on. Raises: OrchestraError."""
+    """Stops these services or all, each before its dependencies. Raises: OrchestraError."""
     snapshot = await watching.read_snapshot(deployed)
     selected = {each.metadata.uid: each for each in snapshot.workloads(services)}
     names = {uid: requests.container_names(each, services) for uid, each in selected.items()}

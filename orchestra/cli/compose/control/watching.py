@@ -92,7 +92,7 @@ async def wait_for_each(
     seconds: float,
     failure: str,
 ) -> list[ServiceContainer]:
-    """Waits until each container is done or its pod is gone, and returns those that still exist.
+    """Waits until each container is done or its pod is gone, and returns the remaining containers.
 
     Raises: OrchestraError after `seconds`, with `failure` as its predicate, such as "has not paused".
     """

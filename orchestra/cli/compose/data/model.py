@@ -1,4 +1,4 @@
-"""What matters here about Docker's containers and volumes, and which of them a project's claims stand for."""
+"""Describes Docker's containers and volumes, and matches a project's claims to these volumes."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple

@@ -114,7 +114,7 @@ async def _find(
 async def _local_containers(
     client: "DockerClient", here: ProjectHere, writes: Sequence[Write]
 ) -> dict[str, DockerContainer]:
-    """Returns the running containers by id, and those that would come back with a conflict."""
+    """Returns by id the running containers, and conflicting ones that Docker's next start restarts."""
     listed = await client.containers()
     # A path may be on a file server that hangs.
     containers = await in_daemon_thread(lambda: list(map(_with_real_paths, listed)))

@@ -186,6 +186,8 @@ def test_a_project_follows_its_folder_to_a_new_node():
         plan_folder(saved, saved, "shop", others, "")
     for each in objects:
         relocate(each, plan_folder(saved, saved, "shop", others, "n3"))
-    # Only the record of the machine from which the project was deployed still names the lost node.
-    assert b"".join(each.SerializeToString() for each in objects).count(b"n1") == 1
     assert run(text, after=objects, nodes=others).nodes("app") == ["n3"]
+    # This key names the machine from which the project was deployed, and not the place of any data.
+    (locations,) = (each for each in objects if each.metadata.name == "shop-data-locations")
+    del locations.data["origins.json"]
+    assert b"n1" not in b"".join(each.SerializeToString() for each in objects)
