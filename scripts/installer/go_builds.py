@@ -77,7 +77,7 @@ def _kubernetes_flags() -> list[str]:
 
 
 def _kubernetes() -> None:
-    """Builds the servers with which tests compare Orchestra, and keeps their list of feature gates."""
+    """Builds the servers with which tests compare Orchestra."""
     servers = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet")
 
     def build() -> None:
@@ -85,9 +85,6 @@ def _kubernetes() -> None:
         say("building Kubernetes (once; it takes about eight minutes of a core, and 2 GB of disk)")
         packages = [f"k8s.io/kubernetes/cmd/{name}" for name in servers]
         _go(KUBERNETES_MODULE, "build", *_kubernetes_flags(), "-o", f"{KUBERNETES}/", *packages)
-        source = _go(KUBERNETES_MODULE, "list", "-m", "-f={{.Dir}}", "k8s.io/kubernetes").strip()
-        gates = Path(source, "test/compatibility_lifecycle/reference/versioned_feature_list.yaml")
-        shutil.copyfile(gates, KUBERNETES / "feature-gates.yaml")
 
     make_once(KUBERNETES.name, [_KUBERNETES_PINS], build)
 
