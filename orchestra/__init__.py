@@ -11,4 +11,4 @@ from orchestra.moved import Finder
 # This import hook resolves the old path of a module that has moved since an earlier release.
 sys.meta_path.insert(0, Finder())
 
-__version__ = "0.7.0.dev0"
+__version__ = "0.8.0.dev0"
