@@ -13,7 +13,7 @@ import yaml
 
 from scripts.reference_pages.markdown import IncompleteSource, code, page, product_sources, table
 
-_TABLE: Final = "scripts/reference_pages/annotations.yaml"
+_TABLE: Final = "orchestra/objects/own_names/annotations.yaml"
 # A string literal that is one name, or a prefix of names such as "health.orchestra.dev/".
 _LITERAL: Final = re.compile(r"""["'](orchestra\.dev/[\w.-]+|[\w.-]+\.orchestra\.dev/[\w.-]*)["']""")
 
@@ -49,7 +49,7 @@ def check_complete(described: Iterable[str], in_source: Mapping[str, str]) -> No
 
 def annotations_page() -> str:
     """Returns the page. Raises: IncompleteSource."""
-    text = Path(__file__).with_suffix(".yaml").read_text(encoding="utf-8")
+    text = (Path(__file__).parents[2] / _TABLE).read_text(encoding="utf-8")
     content = yaml.load(text, Loader=yaml.CBaseLoader)
     sections = content["sections"]
     listed = [name for section in sections for name in section["names"]]

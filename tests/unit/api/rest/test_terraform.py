@@ -15,7 +15,7 @@ PODS = "/api/v1/namespaces/shop/pods"
 
 def test_the_list_has_the_annotations_that_controllers_and_admission_write():
     # Another test ensures that this file describes every annotation in the source.
-    sections = yaml.safe_load((ROOT / "scripts/reference_pages/annotations.yaml").read_text())["sections"]
+    sections = yaml.safe_load((ROOT / "orchestra/objects/own_names/annotations.yaml").read_text())["sections"]
     written = {
         (kind, key)
         for section in sections
