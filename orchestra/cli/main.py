@@ -149,6 +149,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     arguments = list(sys.argv[1:] if argv is None else argv)
     _open_closed_streams()
     _configure_grpcio()
+    _escape_proxy_logins()
     for stream in (sys.stdout, sys.stderr):
         reconfigure = getattr(stream, "reconfigure", None)
         if reconfigure is not None:
@@ -169,6 +170,15 @@ def _configure_grpcio() -> None:
     # The log lines of its C core are not meant for users, and its fork hooks slow down every subprocess.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "false")
+
+
+def _escape_proxy_logins() -> None:
+    """Makes every library and child process find the right host in a proxy's URL, whatever its password."""
+    for name, url in os.environ.items():
+        if name.lower() in ("http_proxy", "https_proxy", "all_proxy") and "@" in url:
+            from orchestra.base.url_logins import with_escaped_proxy_login
+
+            os.environ[name] = with_escaped_proxy_login(url)
 
 
 def _run_command_line(arguments: Sequence[str]) -> int:

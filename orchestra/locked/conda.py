@@ -95,6 +95,11 @@ def _get(url: str) -> bytes:
 def _request(url: str) -> urllib.request.Request:
     """Moves the URL's user name and password, which urllib does not understand, into a header."""
     parts = urlsplit(url)
+    if ":" in parts.netloc and "@" in parts.path + parts.query + parts.fragment:
+        raise DownloadError(
+            f'the host of {CHANNEL_VARIABLE} is unclear: in its password, write "/" as %2F, "?" as %3F and '
+            '"#" as %23'
+        )
     login, _, host = parts.netloc.rpartition("@")
     request = urllib.request.Request(
         parts._replace(netloc=host).geturl(), headers={"User-Agent": "orchestra"}

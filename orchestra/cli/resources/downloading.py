@@ -7,6 +7,7 @@ from typing import Any
 from urllib.error import HTTPError, URLError
 
 from orchestra.base.errors import UsageError
+from orchestra.base.url_logins import has_unclear_host
 
 _IDLE_TIMEOUT_SECONDS = 30
 _TOTAL_TIMEOUT_SECONDS = 300
@@ -27,6 +28,11 @@ class _Redirects(urllib.request.HTTPRedirectHandler):
 
 def download(url: str, bytes_max: int) -> bytes:
     """Returns the first `bytes_max` bytes at a URL. Honors HTTPS_PROXY and the like. Raises: UsageError."""
+    # urllib would look the login up as a part of the host's name, and the errors below would print it.
+    if has_unclear_host(url) or "@" in url.split("/")[2]:
+        raise UsageError(
+            'a manifest\'s URL cannot have a login: pipe `curl` into `-f -`. In a path, write "@" as %40'
+        )
     data = bytearray()
     deadline = time.monotonic() + _TOTAL_TIMEOUT_SECONDS
     try:

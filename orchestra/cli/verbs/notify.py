@@ -114,8 +114,10 @@ async def _set_destination(session: Session, name: str, data: Mapping[str, bytes
             await session.client.update(old)
         raise UsageError(status.failure)
     if status.failure:
+        has_escapes = b"%" in data.get("url", data.get("heartbeat", b""))
+        hint = ' (a "%" in a password must be written as %25)' if has_escapes else ""
         raise OrchestraError(
-            f'the destination "{name}" is saved, but its test has failed: {status.failure}\n'
+            f'the destination "{name}" is saved, but its test has failed: {status.failure}{hint}\n'
             f"The cluster keeps trying. To give up: orchestra notify remove {name}"
         )
 
@@ -125,7 +127,9 @@ async def _add(session: Session) -> int:
     data = {"url": _read_url(session), "after": b"%d" % math.ceil(options.after)}
     if options.title:
         data["title"] = options.title.encode(errors="replace")
-    service = _parse(data).service
+    destination = _parse(data)
+    data["url"] = destination.url.encode()
+    service = destination.service
     name = options.name or ("webhook" if service in ("http", "https") else service)
     if not re.fullmatch(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?", name) or name == "heartbeat":
         raise UsageError(

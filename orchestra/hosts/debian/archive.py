@@ -22,6 +22,7 @@ import aiohttp
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.url_logins import HOW_TO_ESCAPE, has_unclear_host
 from orchestra.hosts.debian import packages
 from orchestra.hosts.debian.packages import Package
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
@@ -118,6 +119,8 @@ async def download(urls: Sequence[str], size: int, sha256: str, workspace: Build
 
 async def _get(url: str, bytes_max: int) -> bytes:
     """Returns the content at a URL. Raises: OrchestraError, also if there is more than `bytes_max`."""
+    if not url.startswith("file:") and has_unclear_host(url):
+        raise OrchestraError(f"the host of {_MIRROR_VARIABLE} is unclear: {HOW_TO_ESCAPE}")
     try:
         content = await _read_at_most(url, bytes_max + 1)
     except aiohttp.ClientResponseError as error:

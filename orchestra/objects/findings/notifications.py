@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
+from orchestra.base.url_logins import HOW_TO_ESCAPE, has_unclear_host, with_escaped_login
+
 NAMESPACE: Final = "kube-system"
 SECRET_PREFIX: Final = "orchestra-notify-"
 MUTES_CONFIG_MAP: Final = "orchestra-notify-mutes"
@@ -18,6 +20,12 @@ URL_CHARS_MAX: Final = 4096
 AFTER_SECONDS_DEFAULT: Final = 120
 _AFTER_SECONDS_MAX: Final = 86400
 _LABEL_CHARS_MAX: Final = 60
+# These services have one fixed server, and a token in place of the host.
+FIXED_SERVER_SCHEMES: Final = ("discord", "gchat", "pover", "slack", "telegram", "tgram")
+# Apprise's parameters whose values may have an "@".
+_ADDRESS_PARAMETER: Final = re.compile(
+    r"[?&](?:(?:b?cc|email|from|name|reply|to|user)=[^&/?]*|pass(?:word)?=[^&]*)(?=&|$)"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +67,19 @@ def read_destination(data: Mapping[str, bytes]) -> Destination:
     if len(title) > _LABEL_CHARS_MAX or not title.isprintable():
         raise ValueError(f"the title must be one line of at most {_LABEL_CHARS_MAX} characters")
     test = values.get("test") or "first"
-    return Destination(url, is_heartbeat, int(after), title, test[:_LABEL_CHARS_MAX])
+    return Destination(_unambiguous(url), is_heartbeat, int(after), title, test[:_LABEL_CHARS_MAX])
+
+
+def _unambiguous(url: str) -> str:
+    """Returns a URL in which every parser finds the same host. Raises: ValueError."""
+    scheme = url.partition("://")[0].lower()
+    if scheme in FIXED_SERVER_SCHEMES:
+        return url
+    address, mark, query = url.partition("?")
+    other_parameters = query if scheme in ("http", "https") else _ADDRESS_PARAMETER.sub("", mark + query)
+    if has_unclear_host(f"{address}?{other_parameters}"):
+        raise ValueError(f"the URL's host is unclear: {HOW_TO_ESCAPE}")
+    return with_escaped_login(url)
 
 
 class Mute(NamedTuple):

@@ -60,3 +60,10 @@ def test_endless_answer_is_cut_off(server: str) -> None:
 def test_what_cannot_be_read(server: str, path: str, said: str) -> None:
     with pytest.raises(OrchestraError, match=said):
         load([server + path])
+
+
+@pytest.mark.parametrize("login", ["ada:sw0rd", "127.0.0.1:1/sw0rd"])
+def test_a_login_is_refused_and_not_printed(server: str, login: str) -> None:
+    with pytest.raises(OrchestraError, match="cannot have a login") as refused:
+        load([server.replace("//", f"//{login}@")])
+    assert "sw0rd" not in str(refused.value)

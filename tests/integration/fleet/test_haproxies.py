@@ -146,6 +146,7 @@ async def test_a_mirror_is_asked_once_a_day_and_only_what_debian_has_signed_is_t
             (DebianArchive(served.url.replace("debian", "endless")), "has more than 4194304 bytes"),
             (DebianArchive(f"{served.url}/other"), "answers with status 404"),
             (DebianArchive("mirror.example"), "ORCHESTRA_DEBIAN_MIRROR must be a URL"),
+            (DebianArchive("http://127.0.0.1:1/sesame@mirror.example"), "ORCHESTRA_DEBIAN_MIRROR is unclear"),
         ):
             with pytest.raises(OrchestraError, match=why):
                 await haproxy(archive)

@@ -30,7 +30,17 @@ async def test_destinations_mutes_and_the_heartbeat():
 
         assert "is one URL" in await run("notify add swordfish", code=2)
         assert "is not supported" in await run("notify add pigeon://swordfish", code=2)
+        unclear = f"ntfy://{receiver.address}/swordfish@127.0.0.1:1/alerts"
+        assert "%2F" in await run(f"notify add {unclear}", code=2)
         assert "no destinations" in await run("notify list")
+        await run(
+            "create secret generic orchestra-notify-stored -n kube-system --type=orchestra.dev/notification "
+            f"--from-literal=url={unclear}"
+        )
+        await until(client.notification_destinations)
+        assert "invalid: the URL's host is unclear" in await run("notify list")
+        await run("notify remove stored")
+        assert receiver.paths == []
         assert (
             await run("notify mute the-cluster-has-no-node*") == "the-cluster-has-no-node* is muted for 60m\n"
         )

@@ -11,7 +11,8 @@ import re
 import smtplib
 import sys
 import threading
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import apprise
@@ -19,6 +20,7 @@ from apprise.plugins import url_to_dict
 
 from orchestra.control.insight.notifications.failures import Failure, describe_error
 from orchestra.control.insight.notifications.messages import Message, fit
+from orchestra.objects.findings.notifications import FIXED_SERVER_SCHEMES
 
 # Apprise's other services and parameters include some that run programs or read the master's files.
 _SCHEMES: Final = (
@@ -62,6 +64,18 @@ def _as_json_webhook(url: str) -> str:
     return f"{parts.scheme.replace('http', 'json')}://{parts.netloc}{parts.path}?{query}"
 
 
+def _falls_back_to_other_server(url: str, settings: Mapping[str, Any]) -> bool:
+    """Whether Apprise has dropped the URL's host, in favor of ntfy.sh, t2bot.io or the user's mail domain."""
+    if settings["host"]:
+        return False
+    host = re.split("[/?#]", url.partition("://")[2])[0].rpartition("@")[2].lower()
+    if settings["schema"].startswith("ntfy"):
+        return host != "ntfy.sh"
+    if settings["schema"].startswith("mailto"):
+        return bool(host) and not settings["smtp_host"]
+    return settings["qsd"].get("mode") != "t2bot"
+
+
 def load_service(url: str) -> apprise.NotifyBase | Failure:
     """Checks a URL, and sends nothing. An HTTP URL of no known service is a webhook that takes JSON."""
     scheme = url.partition("://")[0].lower()
@@ -79,6 +93,9 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
         return malformed
     if any(name not in _PARAMETERS and not name.startswith(_PASSED_ON) for name in settings.get("qsd", ())):
         return Failure(f"the URL may have only these parameters: {', '.join(_PARAMETERS)}", is_invalid=True)
+    if not is_http and scheme not in FIXED_SERVER_SCHEMES and _falls_back_to_other_server(url, settings):
+        example = "USER:PASSWORD@HOST/TOPIC" if scheme.startswith("ntfy") else "USER:PASSWORD@HOST/TARGET"
+        return Failure(f"the URL names no server of its service: write {scheme}://{example}", is_invalid=True)
     asset = apprise.AppriseAsset(
         app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False
     )

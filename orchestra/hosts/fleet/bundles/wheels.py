@@ -23,6 +23,7 @@ from packaging.utils import canonicalize_name
 
 from orchestra.aio.python_programs import run_pip
 from orchestra.base.errors import OrchestraError
+from orchestra.base.url_logins import HOW_TO_ESCAPE, has_unclear_host
 from orchestra.hosts.fleet.bundles.archives import (
     CACHED_ARCHIVES_MAX,
     BundlePart,
@@ -141,6 +142,8 @@ def extra_indexes(platform: HostPlatform) -> list[str]:
     PyPI has few wheels for 32-bit Arm, so these come from piwheels, as they do on Raspberry Pi OS.
     """
     index = os.environ.get("ORCHESTRA_ARM_INDEX", _PIWHEELS)
+    if not index.startswith(("file:", "/")) and has_unclear_host(index):
+        raise OrchestraError(f"the host of ORCHESTRA_ARM_INDEX is unclear: {HOW_TO_ESCAPE}")
     return [index] if index and platform.arch in ("armv6l", "armv7l") and platform.libc == "glibc" else []
 
 
