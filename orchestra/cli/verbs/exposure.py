@@ -13,14 +13,12 @@ from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects import kinds
 from orchestra.objects.exposure import policy
+from orchestra.objects.exposure.subjects import can_expose
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
 from orchestra.objects.kinds import ApiObject, kind_of
-from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES, comma_separated
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import core, networking
-
-_GATEWAY_KINDS: Final = ("Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute")
 
 
 async def _list(session: Session) -> int:
@@ -65,8 +63,7 @@ async def _choose(choice: str | None, session: Session) -> int:
 async def _annotate(session: Session, obj: ApiObject, choice: str | None) -> None:
     kind = kind_of(obj)
     namespace = obj.metadata.namespace
-    is_of_gateway_api = kind.group == GATEWAY_GROUP and kind.kind in _GATEWAY_KINDS
-    if not (kind in (kinds.SERVICE, kinds.INGRESS, kinds.POD, *WORKLOADS) or is_of_gateway_api):
+    if not can_expose(kind):
         raise OrchestraError(
             f"a {kind.kind} has no exposure: name a Service, an Ingress, a Gateway, a route, or a workload "
             "with hostPorts"

@@ -24,16 +24,20 @@ from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
+from orchestra.objects.exposure.nodes import place_of
+from orchestra.objects.exposure.policy import stored_policy
+from orchestra.objects.exposure.scopes import scope_of_cluster
 from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     CUSTOM_RESOURCE_DEFINITION,
     NAMESPACE,
+    NODE,
     PERSISTENT_VOLUME,
     SERVICE_ACCOUNT,
     SERVICE_CIDR,
     Kind,
 )
-from orchestra.objects.network.ranges import service_networks
+from orchestra.objects.network.ranges import KUBERNETES, service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import OPTED_OUT, SavedVolume, choice_of, settings_of
 from orchestra.pb import storage
@@ -63,8 +67,17 @@ async def restore_namespace(session: Session, backup: LocalBackup, old_name: str
         nodes={each.metadata.name for each in relocation.nodes},
         service_networks=service_networks((await session.client.list(SERVICE_CIDR)).items),
         copied_paths=folders.old_paths(),
+        default_scope=_default_scope(stored),
     )
     return await _NamespaceRestore(session, folders, stored, old_name, target).run()
+
+
+def _default_scope(stored: StoredObjects) -> str:
+    """Returns the backup's default scope of exposure, or without a policy the one that an upgrade gives."""
+    policy = stored_policy(stored.get(SERVICE_CIDR, "", KUBERNETES))
+    if policy is not None:
+        return policy.default_scope
+    return scope_of_cluster([place_of(node, is_alone=False) for node in stored.of_kind(NODE)])
 
 
 async def _exists(session: Session, kind: Kind, name: str) -> bool:

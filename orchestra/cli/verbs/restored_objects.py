@@ -17,6 +17,7 @@ from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.restored_state import RESTORER, field_managers, lasting_status
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects.codec import to_json
+from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import SERVICE, SERVICE_CIDR, Kind
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.network.ranges import KUBERNETES, parse_pool, ranges_of
@@ -92,6 +93,8 @@ class RestoredObjects:
             if not live.managedFields and not obj.metadata.managedFields:
                 # An update of an object without field managers would record none, and so leave no mark.
                 obj.metadata.managedFields.extend(planned.saved.metadata.managedFields)
+            if live.annotations.get(EXPOSURE) == PRIVATE:
+                obj.metadata.annotations[EXPOSURE] = PRIVATE
             if self.is_unfinished(planned):
                 obj.metadata.annotations[RESTORING] = AWAITS_OWNERS
             try:

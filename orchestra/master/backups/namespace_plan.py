@@ -12,6 +12,8 @@ from typing import Final, NamedTuple
 from orchestra.master.backups import namespace_copy
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects import devices, kinds, volumes
+from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, ScopeRecord
+from orchestra.objects.exposure.subjects import can_expose, keys_of
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.pods.phases import FINISHED
@@ -95,6 +97,8 @@ class Target(NamedTuple):
     service_networks: Sequence[IPv4Network | IPv6Network] = ()
     # The host paths of which the restored pods get their own copies.
     copied_paths: Sequence[str] = ()
+    # The scope of exposure that the backup's objects have unless they record another.
+    default_scope: str = ""
 
 
 class PlannedObject(NamedTuple):
@@ -159,6 +163,7 @@ def plan_namespace(saved: Sequence[tuple[Kind, SavedObject]], target: Target) ->
             continue
         each = PlannedObject(kind, without_assigned_fields(old, target.namespace), old, [])
         _keep_placement(each, target)
+        _keep_exposure(each, target)
         is_wanted, warning = _make_harmless(each, target)
         if is_wanted:
             wanted.append(each)
@@ -213,6 +218,15 @@ def _keep_placement(planned: PlannedObject, target: Target) -> None:
         is_chosen = any(b'"f:nodeName"' in each.fieldsV1.Raw for each in planned.saved.metadata.managedFields)
         if not is_chosen or obj.spec.nodeName not in target.nodes:
             obj.spec.ClearField("nodeName")
+
+
+def _keep_exposure(planned: PlannedObject, target: Target) -> None:
+    """Spells out the scope of an object's ports and host names, which admission then does not widen."""
+    obj = planned.obj
+    if target.default_scope and can_expose(planned.kind) and (isinstance(obj, ParsedObject) or keys_of(obj)):
+        annotations = obj.metadata.annotations
+        record = ScopeRecord.parse(annotations.get(SCOPE_ANNOTATION, ""))
+        annotations[SCOPE_ANNOTATION] = str(record.spelled_out(target.default_scope))
 
 
 def _make_harmless(planned: PlannedObject, target: Target) -> tuple[bool, str]:

@@ -20,7 +20,7 @@ HOST_PORTS: Final = "hostPorts"
 
 def of_host(host: str) -> Default:
     """Returns the default of a route's host name, which may be a wildcard, or "" for all names."""
-    return Default.LONE if host and is_private_host(host) else Default.IN_SCOPE
+    return Default.NEVER if host and is_private_host(host) else Default.IN_SCOPE
 
 
 def of_node_port(service: core.Service, node: NodePlace) -> Default:

@@ -33,10 +33,9 @@ def test_a_lone_vm_serves_what_is_published_on_it(tmp_path: Path) -> None:
         cluster.up(["vm"], ["vm"], *MASTER_FLAGS)
         assert "anyone on the internet can reach" in applications.create_early(cluster, node="vm")
         attempts = early_attempts(STRANGER, cluster.network.address("vm"))
-        wait_for_answers(cluster.network, attempts)
-        # The VM is then no longer the only place from which the private names can be served.
-        cluster.up([], ["pi"])
         private = {each for each in attempts if each.host.endswith(".home.arpa")}
+        wait_for_answers(cluster.network, attempts - private, silent=private)
+        cluster.up([], ["pi"])
         wait_for_answers(cluster.network, attempts - private, silent=private)
         assert read_listing(cluster).public_hosts("vm") == {"early.example.org", "*"}
 

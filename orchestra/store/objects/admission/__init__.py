@@ -12,7 +12,6 @@ from typing import Any
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.devices import DeviceAdminAccess
-from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
 from orchestra.store.objects.admission.plugins.ingress_classes import (
     DefaultIngressClass,
     IngressWarnings,
@@ -91,8 +90,6 @@ def built_in_plugins(
         CompiledExpressions(),
         ServiceRanges(lookups),
         ServiceAllocation(ports, addresses),
-        # Its warning names the node ports that were just allocated.
-        ExposureScopes(lookups),
     )
 
 

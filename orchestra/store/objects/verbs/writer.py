@@ -36,6 +36,7 @@ from orchestra.store.objects.admission.contract import Plugin, is_crd_or_custom,
 from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.bundled_kinds import BundledKindTakeover
 from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimits
+from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
 from orchestra.store.objects.admission.reviewing import ReviewDispatcher
 from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
@@ -117,6 +118,8 @@ class Writer:
         self._chain = WriteChain(
             (
                 *built_in,
+                # Its warning depends on the node ports that were just allocated.
+                ExposureScopes(self._lookups, store),
                 ClusterLimits(store, decoder),
                 BundledKindTakeover(store, crd_cache.bundled_kind),
                 *plugins,

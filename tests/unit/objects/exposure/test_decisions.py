@@ -67,7 +67,7 @@ def public_kinds(scope, node, policy=NEW):
 @pytest.mark.parametrize(
     ("scope", "node", "expected"),
     [
-        ("lone", LONE_VM, set(KINDS) - {"agent"}),
+        ("lone", LONE_VM, set(KINDS) - {"agent", "private name", "single label"}),
         ("lone", VM, MEANT_FOR_ANYBODY),
         ("public", VM, MEANT_FOR_ANYBODY),
         # The other nodes have left.
@@ -161,7 +161,7 @@ ALONE = notices.Audience({"vm": LONE_VM}, NEW, "lone")
 def test_notices_name_only_what_is_public():
     assert notices.about_hosts(["a.org"], notices.Audience({}, NEW, "-")) == ""
     assert notices.about_hosts(["a.lan"], MIXED) == ""
-    assert notices.about_hosts(["a.lan"], ALONE) == REACH + "a.lan at the node vm"
+    assert notices.about_hosts(["a.lan"], ALONE) == ""
     assert notices.about_hosts(["a.lan", "b.org", "*"], MIXED) == (
         REACH + "its rules without a host name and b.org at the node vm and cloud"
     )

@@ -5,36 +5,22 @@ from collections.abc import Collection
 from typing import Final
 
 from orchestra.objects import kinds
-from orchestra.objects.codec.content import content_of
-from orchestra.objects.exposure import defaults, notices
+from orchestra.objects.exposure import notices
+from orchestra.objects.exposure.memory import OTHER_KEYS, Memory, remembered_scope
 from orchestra.objects.exposure.nodes import NodePlace, place_of
-from orchestra.objects.exposure.policy import stored_policy
-from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, UNRECORDED, ScopeRecord
+from orchestra.objects.exposure.policy import Policy, stored_policy
+from orchestra.objects.exposure.scopes import LONE, SCOPE_ANNOTATION, UNRECORDED, ScopeRecord, resolved
+from orchestra.objects.exposure.subjects import WORKLOADS, can_expose, keys_of, pod_spec, workload_owner
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
-from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
-from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.pb import core, custom, meta, networking
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Request
+from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
 from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
+from orchestra.store.objects.admission.plugins.exposure_memories import ExposureMemories
+from orchestra.store.objects.guarded_store import GuardedStore
 
-_WORKLOADS: Final = {
-    (each.api_version, each.kind): each
-    for each in (
-        kinds.DEPLOYMENT,
-        kinds.REPLICA_SET,
-        kinds.REPLICATION_CONTROLLER,
-        kinds.STATEFUL_SET,
-        kinds.DAEMON_SET,
-        kinds.JOB,
-        kinds.CRON_JOB,
-    )
-}
-_BUILT_IN: Final = (kinds.SERVICE, kinds.INGRESS, kinds.POD, *_WORKLOADS.values())
-# A UDPRoute is served by its Gateway's Service.
-_ROUTES: Final = ("HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute")
-_GATEWAY: Final = "Gateway"
 # A pod's controller can have a controller, as a ReplicaSet has its Deployment.
 _OWNER_LEVELS: Final = 2
 # With more nodes than this, their list is reused for some seconds, so that a write's cost stays bounded.
@@ -43,68 +29,129 @@ _NODES_REUSE_SECONDS: Final = 10.0
 
 
 class ExposureScopes(LookupPlugin[ApiObject]):
-    """Maintains SCOPE_ANNOTATION, whatever the client has sent, and warns when something becomes public.
+    """Maintains SCOPE_ANNOTATION and the memories of deleted objects, and warns of what becomes public.
 
     A pod takes the annotations of its top-level workload. Otherwise a DaemonSet's hostPort would become
     public on each VM that joins, because the pod there is new.
     """
 
-    operations = (CREATE, UPDATE)
+    operations = (CREATE, UPDATE, DELETE)
 
-    def __init__(self, lookups: LookupCache) -> None:
+    def __init__(self, lookups: LookupCache, store: GuardedStore) -> None:
         super().__init__(lookups)
+        self._memories = ExposureMemories(store)
         self._nodes: dict[str, NodePlace] = {}
         self._nodes_expire_at = 0.0
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        can_expose = kind in _BUILT_IN or (kind.group == GATEWAY_GROUP and kind.kind in (_GATEWAY, *_ROUTES))
-        return can_expose and super().wants(kind, operation, subresource)
+        return can_expose(kind) and super().wants(kind, operation, subresource)
 
     async def mutate(self, request: Request[ApiObject]) -> None:
+        if request.operation is DELETE:
+            return
         metadata = request.obj.metadata
-        keys = _keys_of(request.obj)
+        keys = keys_of(request.obj)
+        old_keys = set() if request.old is None else keys_of(request.old)
+        memory = await self._memories.recall(request) if _may_return(request, keys - old_keys) else Memory()
+        if memory.is_private and not metadata.annotations.get(EXPOSURE):
+            metadata.annotations[EXPOSURE] = PRIVATE
+            _warn(request, "is private, as it was before it was deleted", "undo that", "default")
         if not keys and SCOPE_ANNOTATION not in metadata.annotations:
             return
-        is_controlled = _workload_owner(metadata) is not None
-        if is_controlled and request.kind in _WORKLOADS.values():
+        is_controlled = workload_owner(metadata) is not None
+        if is_controlled and request.kind in WORKLOADS.values():
             # Its controller copies annotations to it, and its pods do not use them.
             return
-        old = request.old
-        old_keys = set() if old is None else _keys_of(old)
-        record = ScopeRecord.parse("" if old is None else old.metadata.annotations.get(SCOPE_ANNOTATION, ""))
-        workload = await self._top_workload(request) if is_controlled and old is None else None
+        workload = await self._top_workload(request) if is_controlled and request.old is None else None
         if workload is not None:
-            record = ScopeRecord.parse(workload.annotations.get(SCOPE_ANNOTATION, ""))
+            record = _record_of(workload)
             if EXPOSURE in workload.annotations:
                 metadata.annotations.setdefault(EXPOSURE, workload.annotations[EXPOSURE])
         else:
-            audience = None
-            if keys - old_keys:
-                await self._read_nodes()
-                audience = await self._audience(request)
-            record = record.updated(old_keys, keys, audience.scope if audience else UNRECORDED)
+            record = await self._new_record(request, old_keys, keys, memory)
         if text := str(record):
             metadata.annotations[SCOPE_ANNOTATION] = text
         else:
             metadata.annotations.pop(SCOPE_ANNOTATION, None)
 
+    async def _new_record(
+        self, request: Request[ApiObject], old_keys: set[str], keys: set[str], memory: Memory
+    ) -> ScopeRecord:
+        """Gives new keys the cluster's scope, unless a memory or the client's own annotation is narrower."""
+        metadata = request.obj.metadata
+        stored = ScopeRecord.parse("") if request.old is None else _record_of(request.old.metadata)
+        has_claim = bool(metadata.annotations.get(SCOPE_ANNOTATION)) and (
+            request.old is None or _record_of(metadata) != stored
+        )
+        new_keys = keys - old_keys
+        if new_keys:
+            await self._read_nodes()
+        audience = await self._audience(request) if new_keys or has_claim else None
+        if audience is None:
+            return stored.updated(old_keys, keys, UNRECORDED)
+        default_scope = audience.policy.default_scope
+        is_named_route = _has_hosts(request.obj) and _is_remembered(request)
+        others = await self._memories.of_namespace(request.namespace) if new_keys and is_named_route else ()
+        limits = {key: remembered_scope(key, memory, others) if key in new_keys else LONE for key in keys}
+        record = stored.updated(old_keys, keys, audience.scope).narrowed(limits, default_scope)
+        if has_claim:
+            claim = _record_of(metadata)
+            record = record.narrowed({key: claim.scope_of(key) for key in keys}, default_scope)
+        return record
+
     async def admit(self, request: Request[ApiObject]) -> None:
+        if _is_remembered(request):
+            await self._update_memory(request)
+        if request.operation is DELETE:
+            return
         obj = request.obj
         choice = obj.metadata.annotations.get(EXPOSURE, "")
         if choice not in ("", PUBLIC, PRIVATE):
             raise request.forbidden(f'the annotation {EXPOSURE} must be "{PUBLIC}" or "{PRIVATE}"')
-        keys = _keys_of(obj)
-        if choice or not keys or _workload_owner(obj.metadata) is not None:
+        keys = keys_of(obj)
+        if choice or not keys or workload_owner(obj.metadata) is not None:
             return
-        keys -= set() if request.old is None else _keys_of(request.old)
+        keys -= set() if request.old is None else keys_of(request.old)
         # `mutate` has just read the nodes.
         audience = await self._audience(request) if keys else None
-        if notice := audience and _notice(obj, keys, audience):
-            name = f"{request.kind.kind.lower()}/{request.name}"
-            request.write_options.warn(
-                f"{name} {notice}. "
-                f"To prevent that, run `orchestra exposure private -n {request.namespace} {name}`"
+        if audience is None:
+            return
+        record = _record_of(obj.metadata)
+        for scope in sorted({record.scope_of(key) for key in keys}):
+            group = [key for key in keys if record.scope_of(key) == scope]
+            if notice := _notice(obj, group, audience._replace(scope=scope)):
+                _warn(request, notice, "prevent that", PRIVATE)
+            elif _notice(obj, group, audience):
+                _warn(request, "stays off the public nodes, as it did before", "publish it", PUBLIC)
+
+    async def _update_memory(self, request: Request[ApiObject]) -> None:
+        """Remembers what the write removes, and forgets what it brings back."""
+        old = request.old
+        keys = set() if request.removes else _memory_keys(request.obj)
+        old_keys = set() if old is None else _memory_keys(old)
+        choice = "" if old is None else old.metadata.annotations.get(EXPOSURE, "")
+        # The memory of pods with generated names is for all of them.
+        returns = _may_return(request, keys - old_keys) and not request.obj.metadata.generateName
+        if not (returns or old_keys - keys or (request.removes and choice)):
+            return
+        before = after = await self._memories.recall(request)
+        if returns:
+            after = after.without_returned(keys - old_keys)
+        policy = await self._policy(request) if old is not None else None
+        if old is not None and policy is not None:
+            record = _record_of(old.metadata)
+            after = after.with_lost(
+                {
+                    key: LONE if choice == PUBLIC else resolved(record.scope_of(key), policy.default_scope)
+                    for key in old_keys - keys
+                }
             )
+        if request.removes:
+            after = after._replace(is_private=choice not in ("", PUBLIC))
+        await self._memories.replace(request, before, after)
+
+    async def _policy(self, request: Request[ApiObject]) -> Policy | None:
+        return stored_policy(await self._lookups.get(request, kinds.SERVICE_CIDR, KUBERNETES))
 
     async def _read_nodes(self) -> None:
         now = asyncio.get_running_loop().time()
@@ -115,7 +162,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
 
     async def _audience(self, request: Request[ApiObject]) -> notices.Audience | None:
         """Returns None if the cluster has no policy."""
-        policy = stored_policy(await self._lookups.get(request, kinds.SERVICE_CIDR, KUBERNETES))
+        policy = await self._policy(request)
         if policy is None:
             return None
         public = {name: node for name, node in self._nodes.items() if node.is_public}
@@ -125,10 +172,10 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         """Returns the metadata of the last workload in a pod's chain of controllers."""
         found = None
         for _ in range(_OWNER_LEVELS):
-            reference = _workload_owner(request.obj.metadata if found is None else found)
+            reference = workload_owner(request.obj.metadata if found is None else found)
             if reference is None:
                 break
-            kind = _WORKLOADS[reference.apiVersion, reference.kind]
+            kind = WORKLOADS[reference.apiVersion, reference.kind]
             owner = await self._lookups.get_uncached(kind, reference.name, request.namespace)
             if owner is None:
                 break
@@ -136,36 +183,44 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         return found
 
 
-def _workload_owner(metadata: meta.ObjectMeta) -> meta.OwnerReference | None:
-    controllers = (each for each in metadata.ownerReferences if each.controller)
-    return next((each for each in controllers if (each.apiVersion, each.kind) in _WORKLOADS), None)
+def _warn(request: Request[ApiObject], statement: str, purpose: str, subcommand: str) -> None:
+    name = f"{request.kind.kind.lower()}/{request.name}"
+    command = f"orchestra exposure {subcommand} -n {request.namespace} {name}"
+    request.write_options.warn(f"{name} {statement}. To {purpose}, run `{command}`")
 
 
-def _pod_spec(obj: ApiObject) -> core.PodSpec:
-    template = obj if isinstance(obj, core.Pod) else template_of(obj)
-    assert template is not None
-    return template.spec
+def _record_of(metadata: meta.ObjectMeta) -> ScopeRecord:
+    return ScopeRecord.parse(metadata.annotations.get(SCOPE_ANNOTATION, ""))
 
 
-def _keys_of(obj: ApiObject) -> set[str]:
-    if isinstance(obj, core.Service):
-        return defaults.keys_of_service(obj)
-    if isinstance(obj, networking.Ingress):
-        hosts = [rule.host for rule in obj.spec.rules]
-        return defaults.keys_of_hosts([*hosts, ""] if obj.spec.HasField("defaultBackend") else hosts)
-    if isinstance(obj, custom.CustomObject):
-        if obj.kind == _GATEWAY:
-            return set()
-        # The object has not been validated yet.
-        spec = content_of(obj).get("spec")
-        names = spec.get("hostnames") if isinstance(spec, dict) else None
-        return defaults.keys_of_hosts(map(str, names if isinstance(names, list) else ()))
-    return {defaults.HOST_PORTS} if any(defaults.host_ports(_pod_spec(obj))) else set()
+def _is_remembered(request: Request[ApiObject]) -> bool:
+    """Whether an object has a memory. That of a controlled pod or workload is its top-level workload's."""
+    metadata = request.obj.metadata
+    if request.kind is kinds.POD or request.kind in WORKLOADS.values():
+        return workload_owner(metadata) is None and MIRROR not in metadata.annotations
+    # The Ingress for a certificate challenge has a generated name, and must not stay where its host once was.
+    return not metadata.generateName
+
+
+def _may_return(request: Request[ApiObject], new_keys: Collection[str]) -> bool:
+    """Whether a write may bring back something that is remembered. Most pods are created without a read."""
+    is_new = request.old is None and request.kind is not kinds.POD
+    return (is_new or bool(new_keys)) and _is_remembered(request)
+
+
+def _has_hosts(obj: ApiObject) -> bool:
+    return isinstance(obj, networking.Ingress | custom.CustomObject)
+
+
+def _memory_keys(obj: ApiObject) -> set[str]:
+    """Returns an object's keys in its memory, where a Service of another type is still the same."""
+    keys = keys_of(obj)
+    return keys if _has_hosts(obj) or not keys else {OTHER_KEYS}
 
 
 def _notice(obj: ApiObject, new_keys: Collection[str], audience: notices.Audience) -> str:
     if isinstance(obj, core.Service):
         return notices.about_service(obj, audience)
-    if isinstance(obj, networking.Ingress | custom.CustomObject):
+    if _has_hosts(obj):
         return notices.about_hosts(new_keys, audience)
-    return notices.about_host_ports(_pod_spec(obj), audience)
+    return notices.about_host_ports(pod_spec(obj), audience)

@@ -3,21 +3,27 @@
 import pytest
 
 from orchestra.base.errors import Forbidden, Invalid
+from orchestra.master.backups.namespace_plan import Target, plan_namespace
 from orchestra.objects import kinds
 from orchestra.objects.exposure import policy
+from orchestra.objects.exposure.memory import Memory, remembered_scope
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
-from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION
+from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, narrower
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.admission.plugins.exposure_memories import NAMESPACE_MEMORIES_MAX
 from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.objects.options import WriteOptions
 from tests.unit.api.rest.asking import Rest
 from tests.unit.api.rest.custom.widgets import good
 from tests.unit.control.edge.leader import ingress
+from tests.unit.objects.exposure.places import HOME
 from tests.unit.store.samples import default_cidr, node, sample, service
 
 
@@ -75,7 +81,7 @@ async def test_a_node_port_is_public_only_if_it_is_created_beside_a_public_node(
     assert await written(home.update, service("new")) == (None, [])
 
 
-async def test_a_client_can_neither_set_nor_remove_a_scope(home):
+async def test_a_client_can_neither_widen_nor_remove_a_scope(home):
     forged = service("old", "NodePort")
     forged.metadata.annotations[SCOPE_ANNOTATION] = "lone"
     assert await written(home.create, forged) == (None, [])
@@ -152,3 +158,165 @@ async def test_the_policy_is_checked_and_keeps_its_default_scope(home):
     mistaken.metadata.annotations[policy.ROUTED_NETWORKS] = "lan"
     with pytest.raises(Invalid, match='"lan" is not an IP address or a network'):
         await home.update(mistaken)
+
+
+# -- what is deleted and comes back ----------------------------------------------------------------
+
+SUBJECTS = {
+    "node port": lambda: service("web", "NodePort"),
+    "load balancer": lambda: service("web", "LoadBalancer"),
+    "ingress": lambda: ingress("web", "a.org/ web"),
+    "daemon set": lambda: with_host_port(kinds.DAEMON_SET, "web"),
+    "pod": lambda: with_host_port(kinds.POD, "web"),
+}
+each_subject = pytest.mark.parametrize("make", SUBJECTS.values(), ids=list(SUBJECTS))
+
+
+def annotated(obj, annotations):
+    obj.metadata.annotations.update(annotations)
+    return obj
+
+
+def exposure(obj):
+    return obj.metadata.annotations.get(EXPOSURE), obj.metadata.annotations.get(SCOPE_ANNOTATION)
+
+
+async def create_and_delete(objects, obj):
+    await objects.create(obj)
+    await objects.delete(kind_of(obj), obj.metadata.namespace or "default", obj.metadata.name)
+
+
+async def memories(store):
+    prefix = b"/orchestra/exposure/"
+    return [kv.key.removeprefix(prefix) for kv in (await store.range(Range(prefix, prefix_end(prefix)))).kvs]
+
+
+@each_subject
+async def test_what_was_at_home_stays_there(home, store, make):
+    await create_and_delete(home, make())
+    await join_vm(home)
+    said = []
+    assert exposure(await home.create(make(), write_options=WriteOptions(warn=said.append))) == (None, HOME)
+    assert not any("is public" in each for each in said)
+    assert await memories(store) == []
+
+
+@each_subject
+async def test_private_is_remembered_until_the_owner_undoes_it(home, make):
+    await join_vm(home)
+    await create_and_delete(home, annotated(make(), {EXPOSURE: "private"}))
+    again = await home.create(make())
+    assert exposure(again) == ("private", "public")
+    await home.mutate(kind_of(again), "default", "web", lambda live: live.metadata.annotations.pop(EXPOSURE))
+    await home.delete(kind_of(again), "default", "web")
+    assert exposure(await home.create(make())) == (None, "public")
+
+
+async def test_a_memory_opens_nothing_and_yields_to_a_choice(home):
+    await create_and_delete(home, annotated(ingress("opened", "a.lan/ web"), {EXPOSURE: "public"}))
+    await create_and_delete(home, annotated(ingress("closed", "b.org/ web"), {EXPOSURE: "private"}))
+    await join_vm(home)
+    await create_and_delete(home, ingress("late", "c.org/ web"))
+    await home.delete(kinds.NODE, "", "vm")
+    assert exposure(await home.create(ingress("opened", "a.lan/ web"))) == (None, None)
+    assert exposure(await home.create(ingress("late", "c.org/ web"))) == (None, None)
+    chosen = annotated(ingress("closed", "b.org/ web"), {EXPOSURE: "public"})
+    assert exposure(await home.create(chosen)) == ("public", None)
+
+
+async def test_the_author_is_told(home):
+    await create_and_delete(home, ingress("web", "a.org/ web"))
+    await create_and_delete(home, annotated(service("db"), {EXPOSURE: "private"}))
+    await join_vm(home)
+    said = []
+    for each in (ingress("web", "a.org/ web"), service("db")):
+        await home.create(each, write_options=WriteOptions(warn=said.append))
+    assert [each.partition("`")[2] for each in said if "exposure" in each] == [
+        "orchestra exposure public -n default ingress/web`",
+        "orchestra exposure default -n default service/db`",
+    ]
+
+
+async def test_a_host_name_is_remembered_in_another_object_and_after_an_edit(home):
+    await create_and_delete(home, ingress("first", "a.org/ web"))
+    await create_and_delete(home, annotated(ingress("second", "b.org/ web"), {EXPOSURE: "private"}))
+    await home.create(ingress("edited", "c.org/ web", "d.org/ web"))
+    await home.update(ingress("edited", "d.org/ web"))
+    await join_vm(home)
+    renamed = await home.create(ingress("renamed", "a.org/ web", "b.org/ web", "new.org/ web"))
+    assert exposure(renamed) == (None, f"public a.org={HOME} b.org=sites:")
+    edited = await home.update(ingress("edited", "c.org/ web", "d.org/ web"))
+    assert exposure(edited) == (None, f"- c.org={HOME}")
+
+
+async def test_a_finalizer_and_another_type_change_nothing(home):
+    held = annotated(service("web", "NodePort"), {EXPOSURE: "private"})
+    held.metadata.finalizers.append("example.org/hold")
+    await create_and_delete(home, held)
+    await home.mutate(kinds.SERVICE, "default", "web", lambda live: live.metadata.ClearField("finalizers"))
+    await join_vm(home)
+    assert exposure(await home.create(service("web"))) == ("private", None)
+    assert exposure(await home.update(service("web", "LoadBalancer")))[1] == HOME
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "scope"),
+    [
+        ("HTTPRoute", {"hostnames": ["a.org"]}, {SCOPE_ANNOTATION: HOME}),
+        (
+            "Gateway",
+            {"gatewayClassName": "a", "listeners": [{"name": "a", "port": 1, "protocol": "TCP"}]},
+            {},
+        ),
+    ],
+)
+async def test_the_gateway_api_is_remembered(home, kind, spec, scope):
+    rest, path = Rest(home), f"/apis/{GROUP}/v1/namespaces/default/{kind.lower()}s"
+    made = {"apiVersion": f"{GROUP}/v1", "kind": kind, "metadata": {"name": "web"}, "spec": spec}
+    await good(rest, "POST", path, made | {"metadata": {"name": "web", "annotations": {EXPOSURE: "private"}}})
+    await good(rest, "DELETE", f"{path}/web")
+    await join_vm(home)
+    assert (await good(rest, "POST", path, made))["metadata"]["annotations"] == {EXPOSURE: "private", **scope}
+
+
+@each_subject
+async def test_a_restore_under_another_name_stays_at_home(home, make):
+    saved = await home.create(make())
+    await join_vm(home)
+    await home.create(sample(kinds.NAMESPACE, "copy"))
+    [planned] = plan_namespace([(kind_of(saved), saved)], Target("copy", True, default_scope=HOME)).objects
+    if kind_of(saved) is kinds.SERVICE:
+        planned.obj.spec.ports[0].ClearField("nodePort")
+    assert exposure(await home.create(planned.obj)) == (None, HOME)
+
+
+async def test_a_namespace_displaces_only_its_own_memories(home, store):
+    await home.create(sample(kinds.NAMESPACE, "other"))
+    other = ingress("web", "a.org/ web")
+    other.metadata.namespace = "other"
+    await create_and_delete(home, other)
+    for number in range(NAMESPACE_MEMORIES_MAX + 1):
+        await create_and_delete(home, with_host_port(kinds.POD, f"pod{number}"))
+    kept = await memories(store)
+    assert len(kept) <= NAMESPACE_MEMORIES_MAX
+    assert {b"other/Ingress/web", b"default/Pod/pod%d" % NAMESPACE_MEMORIES_MAX} <= set(kept)
+    assert b"default/Pod/pod0" not in kept
+
+
+def test_the_memory_of_many_host_names_is_small_and_no_wider():
+    memory = Memory().with_lost({f"{number}.org": "public" for number in range(999)} | {"z.org": HOME})
+    assert len(memory.encode()) < 1000
+    assert remembered_scope("z.org", Memory.decode(memory.encode()), ()) == HOME
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "expected"),
+    [
+        ("lone", "public", "public"),
+        ("public", "sites:a", "sites:a"),
+        ("sites:a,b", "sites:b,c", "sites:b"),
+        ("lone", "nonsense", "sites:"),
+    ],
+)
+def test_narrower(first, second, expected):
+    assert narrower(first, second) == narrower(second, first) == expected

@@ -1,0 +1,50 @@
+"""What the cluster remembers of deleted objects, so that they are no more public when they come back.
+
+A memory can only narrow what a new object would get. So a choice of `public` is not remembered.
+"""
+
+import json
+from collections.abc import Collection, Iterable, Mapping
+from functools import reduce
+from typing import Final, NamedTuple
+
+from orchestra.objects.exposure.scopes import LONE, NOWHERE, narrower
+
+# Stands for all keys that a memory does not list. It is the only key of an object without host names.
+OTHER_KEYS: Final = ""
+_KEYS_MAX: Final = 32
+
+
+class Memory(NamedTuple):
+    """The exposure of a deleted object, and of the keys that a living object has lost."""
+
+    is_private: bool = False
+    # By key. No scope is UNRECORDED.
+    scopes: Mapping[str, str] = {}
+
+    @classmethod
+    def decode(cls, value: bytes) -> "Memory":
+        return cls(*json.loads(value))
+
+    def encode(self) -> bytes:
+        return json.dumps(self, sort_keys=True).encode()
+
+    def with_lost(self, lost: Mapping[str, str]) -> "Memory":
+        """Adds keys with their scopes. Too many share the narrowest of their scopes."""
+        scopes = {**self.scopes, **lost}
+        if surplus := sorted(scopes.keys() - {OTHER_KEYS})[_KEYS_MAX:]:
+            scopes[OTHER_KEYS] = reduce(narrower, map(scopes.pop, surplus), scopes.get(OTHER_KEYS, LONE))
+        return self._replace(scopes=scopes)
+
+    def without_returned(self, keys: Collection[str]) -> "Memory":
+        """Returns what remains once the object exists again, with these new keys."""
+        returned = {*keys, OTHER_KEYS} if keys else set()
+        return Memory(scopes={key: scope for key, scope in self.scopes.items() if key not in returned})
+
+
+def remembered_scope(key: str, own: Memory, of_namespace: Iterable[Memory]) -> str:
+    """Returns the widest scope that a new key may get. A host name may come back in another object."""
+    if scope := own.scopes.get(key) or own.scopes.get(OTHER_KEYS):
+        return scope
+    found = (NOWHERE if each.is_private else each.scopes[key] for each in of_namespace if key in each.scopes)
+    return reduce(narrower, found, LONE)
