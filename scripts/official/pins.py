@@ -15,17 +15,17 @@ from scripts.installer.programs import KUBERNETES_MODULE, search_path
 from scripts.installer.steps import NotInstalled, run
 
 
-def go_mod(version: str, theirs: str, ours: str) -> str:
-    """Returns a `go.mod` for a release, given Kubernetes' own and our present one, whose tools it keeps."""
-    (language,) = re.findall(r"^go .*", theirs, re.MULTILINE)
+def go_mod(version: str, language: str, modules: str, ours: str) -> str:
+    """Returns a `go.mod` with the tools of our present one. `modules` is Go's list of the release's dependencies."""
     (tools,) = re.findall(r"^tool \(.*?\)", ours, re.MULTILINE | re.DOTALL)
     staging_version = f"v0.{version.partition('.')[2]}"
     replacements = "".join(
-        f"\t{name} => {name} {staging_version}\n" for name in re.findall(r"(\S+) => \./staging/", theirs)
+        f"\t{name} => {name} {staging_version}\n"
+        for name in re.findall(r"^(\S+) v0\.0\.0$", modules, re.MULTILINE)
     )
     parts = (
         "module conformance",
-        language,
+        f"go {language}",
         f"require k8s.io/kubernetes v{version}",
         f"replace (\n{replacements})",
     )
@@ -39,8 +39,13 @@ def main() -> None:
     module = f"k8s.io/kubernetes@v{KUBERNETES_VERSION}"
     try:
         with tempfile.TemporaryDirectory() as outside:
-            theirs = Path(run("go", "list", "-m", "-f={{.GoMod}}", module, cwd=outside).splitlines()[-1])
-        file.write_text(go_mod(KUBERNETES_VERSION, theirs.read_text(), file.read_text()))
+            language = run("go", "list", "-m", "-f={{.GoVersion}}", module, cwd=outside).splitlines()[-1]
+            Path(outside, "go.mod").write_text(
+                f"module outside\ngo {language}\nrequire k8s.io/kubernetes v{KUBERNETES_VERSION}\n"
+            )
+            # `-e` lists the staging modules too, whose version v0.0.0 does not exist.
+            modules = run("go", "list", "-mod=mod", "-e", "-m", "all", cwd=outside)
+        file.write_text(go_mod(KUBERNETES_VERSION, language, modules, file.read_text()))
         run("go", "mod", "tidy", cwd=KUBERNETES_MODULE)
     except NotInstalled as error:
         sys.exit(f"pin-kubernetes: {error}")

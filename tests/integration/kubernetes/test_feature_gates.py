@@ -3,40 +3,32 @@
 import re
 from collections import Counter
 
-import yaml
-
-from orchestra.base.versions import KUBERNETES_VERSION
-from scripts.installer.programs import KUBERNETES, ROOT
+from orchestra.hosts.local.cluster import free_port
+from scripts.installer.programs import ROOT
+from tests.integration.kubernetes.real_kubernetes import Programs
 from tests.needs import needs
 
-pytestmark = needs("kubernetes")
+pytestmark = needs("kubernetes", "kubectl", "etcd")
 
 MANUAL = ROOT / "docs/reference/feature-gates.md"
 ROW = re.compile(r"^\| (`.+?`) \| (.+?) \|(.*)\|$", re.MULTILINE)
 
 
-def release_of(version: str) -> tuple[int, ...]:
-    return tuple(map(int, version.split(".")[:2]))
+async def gates_that_are_on(folder) -> list[str]:
+    """Asks the metrics of kube-apiserver, which knows the gates of all programs. `--help` omits the stable ones."""
+    with Programs(folder) as programs:
+        admin = await programs.start_api(
+            "127.0.0.1", free_port(), "--bind-address=127.0.0.1", "--endpoint-reconciler-type=none"
+        )
+        metrics = await admin.good("get --raw /metrics")
+    return re.findall(r'^kubernetes_feature_enabled\{name="(\w+)".* 1$', metrics, re.MULTILINE)
 
 
-def gates_that_are_on() -> set[str]:
-    found = set()
-    for gate in yaml.safe_load((KUBERNETES / "feature-gates.yaml").read_text()):
-        stages = [
-            each
-            for each in gate["versionedSpecs"]
-            if release_of(each["version"]) <= release_of(KUBERNETES_VERSION)
-        ]
-        if stages and stages[-1]["default"]:
-            found.add(gate["name"])
-    return found
-
-
-def test_each_gate_that_is_on_has_exactly_one_row():
+async def test_each_gate_that_is_on_has_exactly_one_row(tmp_path):
     listed = Counter(
         name for names, _, _ in ROW.findall(MANUAL.read_text()) for name in re.findall(r"\w+", names)
     )
-    wanted = Counter(gates_that_are_on())
+    wanted = Counter(await gates_that_are_on(tmp_path))
     assert sorted(wanted - listed) == [], f"these gates need a row in {MANUAL.name}"
     assert sorted(listed - wanted) == [], "these gates are listed twice, are off, or no longer exist"
 
