@@ -23,7 +23,7 @@ from scripts.system_matrix.story import (
 )
 from scripts.virtual.image import SUITE
 from scripts.virtual.supplies import POSTGRES_IMAGE
-from tests.released.versions import COMMITS, VERSIONS
+from tests.released.versions import COMMITS, LAST_RELEASE
 
 _DOCKER_PORT = 8090
 _WIRED = f"""[connection]
@@ -180,7 +180,7 @@ def upgrades_debian(site: Site) -> str:
 
 def installs_release(site: Site) -> str:
     """orchestra install, of the last release"""
-    wheel = downloads.released_wheel(COMMITS[VERSIONS[-1]])
+    wheel = downloads.released_wheel(COMMITS[LAST_RELEASE])
     site.machine.copy_in(wheel, HOME)
     install(site, wheel)
     site.machine.run(f"rm {HOME}/{wheel.name}")

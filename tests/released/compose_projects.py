@@ -70,10 +70,10 @@ class ComposeProjects:
         received = self._site.directory / "wiki/data/received"
         await until(received.read_text, lambda text: word in text, retry_on=FileNotFoundError)
 
-    async def _check_data_and_names(self) -> None:
-        urls = " ".join(f"http://db/{name}" for name in FILES)
+    async def _check_data_and_names(self, files: tuple[str, ...] = FILES) -> None:
+        urls = " ".join(f"http://db/{name}" for name in files)
         for project, service in (("wiki", "web"), ("proxy", "proxy")):
-            assert await self._shell(project, service, f"timeout 5 wget -qO- {urls}") == "kept\n" * len(FILES)
+            assert await self._shell(project, service, f"timeout 5 wget -qO- {urls}") == "kept\n" * len(files)
 
     async def check(self) -> None:
         """Runs after the upgrade."""
@@ -90,4 +90,5 @@ class ComposeProjects:
 
         await self._compose("wiki", "down")
         await self._compose("wiki", "up", "-d")
-        await self._check_data_and_names()
+        # As under Docker, an anonymous volume starts empty after `down`.
+        await self._check_data_and_names(FILES[:2])

@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 
 from tests.released.conftest import unpack
-from tests.released.group import NODE_ON_LAN, SERVER, provider_of
+from tests.released.group import NODE_ON_LAN, RECORDED_IN, SERVER, provider_of, webhook
 from tests.released.site import Site
 from tests.released.stored import objects, released_objects
 from tests.waiting import until
@@ -127,3 +127,37 @@ async def use_sign_in(site: Site, release: Path) -> None:
         user = await site.printed("auth", "whoami", *bob)
         assert "bob@example.com" in user
         assert "team:developers" in user
+
+
+async def use_exposure_settings(site: Site, laptop: Site, release: Path) -> None:
+    """The private node port answers the trusted network and no stranger, and the routed LAN reaches a cluster IP."""
+    trusted, stranger = "203.0.113.9", "198.51.100.9"
+    for address in (trusted, stranger):
+        await laptop.output_of("ip", "address", "add", address, "dev", "lan")
+        await site.output_of("ip", "route", "add", address, "dev", "lan")
+    port = f"http://{NODE_ON_LAN}:31080/"
+    await laptop.until_answered(port, "--interface", trusted)
+    await laptop.until_answered(f"http://{NODE_ON_LAN}:8088/page", "--interface", stranger)
+    code, _ = await laptop.program("curl", "--max-time", "1", "--noproxy", "*", "--interface", stranger, port)
+    assert code != 0
+    cluster_ip = released_objects(release)["Service", "shop", "front"]["spec"]["clusterIP"]
+    await laptop.output_of("ip", "route", "add", cluster_ip, "via", NODE_ON_LAN)
+    await laptop.until_answered(f"http://{cluster_ip}/")
+
+
+async def use_notifications(site: Site) -> None:
+    """The release's destination and heartbeat get their requests, and its mute holds."""
+    async with webhook(site) as paths:
+        await site.until_done("notify", "test", "-s", SERVER)
+        missing = {b"/alerts\n", b"/alive\n"}
+        while missing:
+            missing.discard(await paths.readline())
+    assert "job" in await site.printed("notify", "list", "-s", SERVER)
+
+
+async def use_enabled_backups(site: Site) -> None:
+    """The stored setting and password add a backup to the release's."""
+    before = set(RECORDED_IN.glob("backups/*.snapshot"))
+    assert before
+    await site.until_done("backup", "now", "-s", SERVER)
+    assert before < set(RECORDED_IN.glob("backups/*.snapshot"))

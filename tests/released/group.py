@@ -1,7 +1,8 @@
 """The masters and the agent of released data: where they are, and how each is started."""
 
-from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
+from asyncio import StreamReader
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from cryptography import x509
@@ -16,14 +17,33 @@ MASTERS = {"m1": "127.84.0.1", "m2": "127.84.0.2", "m3": "127.84.0.3"}
 SERVER = ",".join(f"{address}:7170" for address in MASTERS.values())
 # Since 0.6.0 the recorded node is on a LAN, because a node on loopback runs no mesh.
 NODE_ON_LAN = "192.168.84.11"
+# The working directory of a recording.
+RECORDED_IN = Path("/srv/cluster")
+# The destination of the recorded notifications and heartbeat.
+WEBHOOK = "http://127.0.0.1:8099"
+# Accepts every request, and prints its path.
+_WEBHOOK_SERVER = """
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        print(self.path, flush=True)
+        self.send_response(200)
+        self.end_headers()
+
+    do_GET = do_POST
+
+HTTPServer(("127.0.0.1", 8099), Handler).serve_forever()
+"""
 _PEERS = ",".join(f"{name}={address}:7171" for name, address in MASTERS.items())
 
 
-async def start_master(site: Site, name: str, code: Path = ROOT, flags: Sequence[str] = ()) -> None:
+async def start_master(site: Site, name: str, code: Path = ROOT) -> None:
     address = MASTERS[name]
     await site.start(
         name, "master", "--name", name, "--listen", f"{address}:7170", "--etcd-listen", f"{address}:2379",
-        "--data-dir", name, "--initial-cluster", _PEERS, *flags, code=code,
+        "--data-dir", name, "--initial-cluster", _PEERS, code=code,
     )  # fmt: skip
 
 
@@ -56,6 +76,18 @@ def provider_of(site: Site, release: Path) -> AbstractAsyncContextManager[Identi
     pem = (release / "provider-authority.pem").read_bytes()
     authority = Made(x509.load_pem_x509_certificate(pem), load_pem_private_key(pem, None))
     return identity_provider(site.directory, port=8443, authority=authority, prefix=site.within)
+
+
+@asynccontextmanager
+async def webhook(site: Site) -> AsyncIterator[StreamReader]:
+    """Serves `WEBHOOK`, and yields the requested paths, one on each line."""
+    server = await site.python(_WEBHOOK_SERVER)
+    try:
+        await site.until_listening("127.0.0.1", 8099)
+        yield server.stdout
+    finally:
+        server.kill()
+        await server.communicate()
 
 
 async def pods(site: Site) -> dict[str, list[tuple[str, int]]]:

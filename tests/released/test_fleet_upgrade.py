@@ -12,7 +12,7 @@ from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_pod_network
-from tests.released.versions import VERSIONS, old_code
+from tests.released.versions import LAST_RELEASE, old_code
 
 pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.timeout(1800)]
 
@@ -65,8 +65,7 @@ CALLER_RUNS = "orchestra rollout status statefulset/caller --timeout=5m"
 
 
 async def test_pods_requests_and_writes_go_on(tmp_path):
-    version = VERSIONS[-1]
-    code = old_code(version)
+    code = old_code()
     with Machines(tmp_path, 4) as machines:
         laptop = Laptop(tmp_path, machines)
 
@@ -79,7 +78,7 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         await type_with_release("orchestra fleet up -f fleet.yaml && orchestra create configmap written")
         await type_with_release(f"orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
         await type_with_release(f"orchestra apply -f more.yaml && {CALLER_RUNS}")
-        assert await laptop.releases() == dict.fromkeys(machines.names, version)
+        assert await laptop.releases() == dict.fromkeys(machines.names, LAST_RELEASE)
         targets = [(machines.address(name), port) for name in machines.names for port in (80, 30080)]
         for address, port in targets:
             await laptop.type(f"curl -fsS --retry 120 --retry-delay 1 --retry-all-errors {address}:{port}")

@@ -1,4 +1,4 @@
-"""Pods with images that a release has started run on under today's agent, and restart as today's do.
+"""Pods with images that the last release has started run on under today's agent, and restart as today's do.
 
 The same holds for Compose projects.
 """
@@ -6,14 +6,12 @@ The same holds for Compose projects.
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.images import busybox
 from tests.needs import needs_root, require
 from tests.released.compose_projects import ComposeProjects
 from tests.released.group import reset_agent
 from tests.released.site import ROOT, Site
-from tests.released.versions import is_at_least, live_versions, old_code
+from tests.released.versions import old_code
 from tests.waiting import until
 
 pytestmark = needs_root
@@ -45,12 +43,9 @@ def make_image(folder: Path) -> None:
     subprocess.run(["sh", "-ec", steps], cwd=folder, check=True)
 
 
-@pytest.mark.parametrize("version", list(live_versions("0.4.0")))
-async def test_a_pod_with_an_image_runs_on(version: str, tmp_path: Path) -> None:
+async def test_a_pod_with_an_image_runs_on(tmp_path: Path) -> None:
     require("umoci")
-    old = old_code(version)
-    # Since 0.5.0, the program of a container with an image is its PID 1.
-    first_pid = "2" if version == "0.4.0" else "1"
+    old = old_code()
     make_image(tmp_path)
     (tmp_path / "objects.yaml").write_text(OBJECTS)
     async with Site(tmp_path) as site:
@@ -70,26 +65,24 @@ async def test_a_pod_with_an_image_runs_on(version: str, tmp_path: Path) -> None
                 lambda said: said[:-2] == [*pids, "p"] and said[-1] == word,
             )
 
-        projects = ComposeProjects(site, MASTER) if is_at_least(version, "0.6.0") else None
+        projects = ComposeProjects(site, MASTER)
         await start(old)
         try:
             await typed("push", "image.tar", "box:1", code=old)
             await typed("apply", "-f", "objects.yaml", code=old)
-            await sees([first_pid], "old", old)
-            if projects is not None:
-                await projects.deploy(old)
+            await sees(["1"], "old", old)
+            await projects.deploy(old)
             for name in ("n", "m"):
                 await site.stop(name)
             await start(ROOT)
             await typed("patch", "configmap", "settings", "-p", '{"data": {"word": "new"}}')
-            await sees([first_pid], "new")
+            await sees(["1"], "new")
             # The next container starts in the sandbox that the release has made.
             await typed("exec", "p", "--", "touch", "/data/end")
-            await sees([first_pid, "1"], "new")
+            await sees(["1", "1"], "new")
             await typed("delete", "pod", "p")
-            if projects is not None:
-                await projects.check()
-                await typed("delete", "namespace", "wiki", "proxy")
+            await projects.check()
+            await typed("delete", "namespace", "wiki", "proxy")
             await until(lambda: not list((tmp_path / "n/pods").iterdir()))
         finally:
             await reset_agent(site, "n")

@@ -1,7 +1,6 @@
 """A released cluster is upgraded while its proxy serves Ingresses with ingress-nginx's annotations.
 
 The proxy keeps running through the upgrade, so the same HAProxy has to accept today's configuration.
-0.5.0 ignored some of these annotations, and refused an Ingress with a password.
 """
 
 import json
@@ -9,11 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.bundled_crds import gateway_crd
 from tests.needs import needs_root, require
 from tests.released import ingress_client
 from tests.released.site import ROOT, Site
-from tests.released.versions import live_versions, old_code
+from tests.released.versions import old_code
 from tests.unit.control.edge.tls import pair
 from tests.variants import exhaustive_except
 from tests.waiting import until
@@ -145,22 +143,13 @@ async def proxy_containers(site: Site) -> str:
     return await site.until_done("get", "pods", "-n", "kube-system", "-o", fields, *SERVER)
 
 
-async def install_gateway_crds(site: Site, folder: Path, code: Path) -> None:
-    """Does what the users of 0.5.0 had to do, because it had no built-in definitions."""
-    for plural in ("gatewayclasses", "gateways", "httproutes", "grpcroutes", "referencegrants"):
-        path = folder / f"{plural}.json"
-        path.write_text(json.dumps(gateway_crd(plural)))
-        await site.until_done("apply", "--server-side", "-f", str(path), *SERVER, code=code)
-
-
 @pytest.mark.parametrize("order", exhaustive_except(["master-agent"], ["master-agent", "agent-master"]))
-@pytest.mark.parametrize("version", list(live_versions("0.5.0")))
 async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
-    version: str, order: str, tmp_path: Path
+    order: str, tmp_path: Path
 ) -> None:
     require("curl")
     require("haproxy")
-    old = old_code(version)
+    old = old_code()
     to_node = "--insecure", "--noproxy", "*", "--connect-to", f"::{NODE}:"
     end = tmp_path / "end"
     (tmp_path / "objects.yaml").write_text(manifests())
@@ -169,8 +158,6 @@ async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
             await site.start(name, *command, code=old)
         try:
             await site.until_listening(MASTER, 7170)
-            if version == "0.5.0":
-                await install_gateway_crds(site, tmp_path, old)
             await site.until_done("apply", "-f", "objects.yaml", *SERVER, code=old)
             for url in SERVED:
                 await site.until_answered(url, *to_node)
@@ -186,7 +173,7 @@ async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
                 await site.until_answered(f"http://{name}.test/", *to_node)
             assert await site.until_answered(PROTECTED, "--user", "ann:sesame", *to_node) == "/x"
             assert "INGRESSCOOKIE=" in await site.until_answered("http://sticky.test/", "-i", *to_node)
-            # The pod of 0.5.0 has no volume for bodies that are too large for memory.
+            # This body is too large for the proxy's memory.
             (tmp_path / "body").write_bytes(b"x" * 150_000)
             upload = "--data-binary", "@body", "--header", "Transfer-Encoding: chunked"
             uploaded = await site.program("curl", "--silent", *upload, *to_node, "http://buffered.test/x")
@@ -195,7 +182,7 @@ async def test_served_ingresses_never_fail_and_a_protected_one_never_opens(
             output, errors = await client.communicate()
             assert not errors, errors.decode()
             results = json.loads(output)
-            assert results.pop(PROTECTED) == (["401", "503"] if version == "0.5.0" else ["401"])
+            assert results.pop(PROTECTED) == ["401"]
             assert results == {url: [result] for url, result in SERVED.items()}
             assert await proxy_containers(site) == proxy
         finally:

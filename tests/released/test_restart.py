@@ -2,7 +2,9 @@
 
 import random
 import shutil
+import subprocess
 import sys
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from tests.released.conftest import unpack
 from tests.released.group import (
     MASTERS,
     NODE_ON_LAN,
+    RECORDED_IN,
     SERVER,
     connect_lan,
     pods,
@@ -26,7 +29,8 @@ from tests.released.group import (
 )
 from tests.released.site import Site
 from tests.released.stored import KEYS, Objects, kinds, lost, objects, released_objects
-from tests.released.versions import VERSIONS, is_at_least, live_versions
+from tests.released.versions import VERSIONS, is_at_least
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 # What changes when masters and their node come back: it says so, and its containers are started once more.
@@ -56,6 +60,16 @@ ADDED = {
     "system-cluster-critical",
     "system-node-critical",
 }
+
+
+@pytest.fixture
+def backup_folder(release: Path) -> Iterator[None]:
+    """Puts the release's backups where its stored setting names them, in this file's mount namespace."""
+    subprocess.run(["mount", "-t", "tmpfs", "none", RECORDED_IN.parent], check=True)
+    if (release / "restic.tar.gz").exists():
+        unpack(release / "restic.tar.gz", RECORDED_IN)
+    yield
+    subprocess.run(["umount", "--lazy", RECORDED_IN.parent], check=True)
 
 
 async def statuses(site: Site) -> list[list[str]]:
@@ -89,7 +103,8 @@ def check_objects(before: Objects, now: Objects) -> None:
 
 @needs_root
 @needs("curl", "haproxy", "kubectl", "ip", "nft", "wg", "wireguard-go", "restic", "node", "oidc-provider")
-@pytest.mark.parametrize("release", list(live_versions()), indirect=True)
+@pytest.mark.usefixtures("backup_folder")
+@pytest.mark.parametrize("release", exhaustive_except(VERSIONS[-2:], VERSIONS), indirect=True)
 async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_path: Path) -> None:
     has_rest_api = is_at_least(release.name, "0.5.0")
     has_mesh = is_at_least(release.name, "0.6.0")
@@ -136,6 +151,10 @@ async def test_the_cluster_goes_on(release: Path, masters: dict[str, Path], tmp_
                 await features.use_restic_backup(site, release)
                 await features.use_volume_snapshot(site, release)
                 await features.use_sign_in(site, release)
+            if is_at_least(release.name, "0.7.0"):
+                await features.use_exposure_settings(site, laptop, release)
+                await features.use_notifications(site)
+                await features.use_enabled_backups(site)
         finally:
             await reset_agent(site, "n1")
 

@@ -1,9 +1,6 @@
-"""A released cluster becomes one of today's version, process by process, while its pods run and are asked."""
+"""A cluster of the last release becomes one of today's version, process by process, while its pods run and are asked."""
 
-import re
 from pathlib import Path
-
-import pytest
 
 from tests.needs import needs_root, require
 from tests.released.group import (
@@ -16,7 +13,7 @@ from tests.released.group import (
     until_masters_listen,
 )
 from tests.released.site import ROOT, Site
-from tests.released.versions import RELEASED, is_at_least, live_versions, old_code
+from tests.released.versions import RELEASED, old_code
 from tests.waiting import until
 
 pytestmark = needs_root
@@ -55,8 +52,7 @@ kind: Service
 metadata: {name: late}
 spec: {type: NodePort, selector: {app: late}, ports: [{port: 80, targetPort: http, nodePort: 31099}]}
 """
-TALKS = "echo hello; exec sleep 1000"
-# What clusters have since 0.5.0: a custom kind, and an Ingress, for which each node runs the proxy.
+# A custom kind, and an Ingress, for which each node runs the proxy.
 CUSTOM_KIND_AND_INGRESS = """
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -122,23 +118,19 @@ print(count)
 """
 
 
-async def until_requests_are_counted(site: Site, silent_nodes: list[str]) -> None:
-    """Waits until `top` shows the Ingress, and warns about exactly these nodes, whose agents are too old."""
+async def until_requests_are_counted(site: Site) -> None:
+    """Waits until `top` shows the Ingress, with no node missing."""
 
     def is_right(ended: tuple[int, str, str]) -> bool:
         _, out, err = ended
-        return "front" in out and re.findall(r"node (\w+) are missing", err) == silent_nodes
+        return "front" in out and "are missing" not in err
 
     await until(lambda: site.run("top", "ingress", "-n", "shop", "-s", SERVER), is_right)
 
 
-@pytest.mark.parametrize("version", list(live_versions()))
-async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
-    has_custom_kinds_and_ingress = is_at_least(version, "0.5.0")
-    require("curl")
-    if has_custom_kinds_and_ingress:
-        require("haproxy")
-    old = old_code(version)
+async def test_pods_and_requests_go_on(tmp_path: Path) -> None:
+    require("curl", "haproxy")
+    old = old_code()
     manifest = str(RELEASED / "0.3.0" / "many.yaml")
     async with Site(tmp_path) as site:
         for name in MASTERS:
@@ -146,9 +138,6 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
         await until_masters_listen(site, *MASTERS)
         await site.until_done("member", "list", "-s", SERVER, code=old)
         await site.until_done("get", "all", "-s", SERVER)
-        if not has_custom_kinds_and_ingress:
-            _, _, error = await site.run("get", "wg.example.com", "-s", SERVER)
-            assert "too old to serve custom kinds" in error
         # A node of each version under masters of the old one.
         await start_agent(site, "n1", FIRST, 21000, old)
         await start_agent(site, "n2", SECOND, 22000)
@@ -156,11 +145,9 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
             ready = "wait", "node/n1", "node/n2", "--for=condition=Ready", "-s", SERVER
             await site.until_done(*ready, code=old)
             await site.printed("apply", "-f", manifest, "-s", SERVER)
-            ports = ["31080"]
-            if has_custom_kinds_and_ingress:
-                (tmp_path / "newer.yaml").write_text(CUSTOM_KIND_AND_INGRESS)
-                await site.until_done("apply", "-f", "newer.yaml", "-s", SERVER, code=old)
-                ports.append("80")
+            ports = ["31080", "80"]
+            (tmp_path / "newer.yaml").write_text(CUSTOM_KIND_AND_INGRESS)
+            await site.until_done("apply", "-f", "newer.yaml", "-s", SERVER, code=old)
             status = "rollout", "status", "-n", "shop", "deploy/front", "-s", SERVER
             await site.printed(*status, code=old)
             before = await pods(site)
@@ -169,9 +156,7 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
             for address in (FIRST, SECOND):
                 for port in ports:
                     await site.until_answered(f"http://{address}:{port}/")
-            # An agent of 0.3.0 serves its node ports itself, so they are closed while it restarts.
-            first_end = tmp_path / "first-end" if version == "0.3.0" else end
-            asking_first = await site.python(ASKS, str(first_end), FIRST, *ports)
+            asking_first = await site.python(ASKS, str(end), FIRST, *ports)
             asking_second = await site.python(ASKS, str(end), SECOND, *ports)
             await site.printed("create", "configmap", "written", "-s", SERVER)
             writing = await site.python(WRITES, SERVER, str(end))
@@ -201,23 +186,17 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
             # The released agent under today's masters, and then today's in its place.
             for upgraded in (False, True):
                 if upgraded:
-                    if first_end != end:
-                        first_end.touch()
-                        await asking_first.wait()
                     await site.stop("n1")
                     await start_agent(site, "n1", FIRST, 21000)
                     await site.until_done(*ready)
                 for name in before:
                     if name != "once":
                         assert await site.until_done(*exec_, name, "--", "echo", "here") == "here\n"
-                if has_custom_kinds_and_ingress:
-                    counts_requests = upgraded or is_at_least(version, "0.6.0")
-                    await until_requests_are_counted(site, silent_nodes=[] if counts_requests else ["n1"])
+                await until_requests_are_counted(site)
             sets = await site.printed("get", "rs", "-n", "shop", "-o", "name", "-s", SERVER)
             assert sets.count("/limited-") == 1
-            if has_custom_kinds_and_ingress:
-                widget = "widget/first", "-o", "jsonpath={.size}", "-s", SERVER
-                assert await site.printed("label", *widget, "upgraded=yes") == "3"
+            widget = "widget/first", "-o", "jsonpath={.size}", "-s", SERVER
+            assert await site.printed("label", *widget, "upgraded=yes") == "3"
             end.touch()
             for traffic in (asking_first, asking_second, writing):
                 answered, wrong = await traffic.communicate()
@@ -233,27 +212,3 @@ async def test_pods_and_requests_go_on(version: str, tmp_path: Path) -> None:
         finally:
             for node in ("n1", "n2"):
                 await reset_agent(site, node)
-
-
-@pytest.mark.exhaustive
-async def test_a_released_leader_of_several_processes_serves_todays_agents_and_masters(
-    tmp_path: Path,
-) -> None:
-    old = old_code("0.6.0")
-    async with Site(tmp_path) as site:
-        await start_master(site, "m1", old, ["--processes=3"])
-        await start_master(site, "m2")
-        await until(site.log("m1").read_text, lambda log: log.count("a process is ready") >= 2)
-        await site.until_done("member", "move-leader", "m1", "-s", SERVER)
-        await start_agent(site, "n1", FIRST, 21000)
-        try:
-            await site.until_done("wait", "node/n1", "--for=condition=Ready", "-s", SERVER)
-            await site.until_done("run", "talker", "-s", SERVER, "--command", "--", "sh", "-c", TALKS)
-            for name in ("m1", "m2"):
-                server = "-s", f"{MASTERS[name]}:7170"
-                assert await site.until_done("exec", *server, "talker", "--", "echo", "here") == "here\n"
-                assert await site.until_done("logs", *server, "talker") == "hello\n"
-                assert "n1" in await site.until_done("top", "nodes", *server)
-            assert "leading" not in site.log("m2").read_text().rpartition("stopped leading")[2]
-        finally:
-            await reset_agent(site, "n1")

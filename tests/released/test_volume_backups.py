@@ -35,13 +35,9 @@ async def test_volumes_that_were_appended_to_a_backup_still_restore(tmp_path: Pa
             lambda: site.printed("get", "pv", "-o", "yaml", "-s", ADDRESS, code=old),
             lambda printed: "orchestra.dev/provided" in printed,
         )
-        # With the same flags, this version's master also takes a full copy, here from the old agent.
-        for name, flags in (("old", {"code": old}), ("new", {})):
-            await site.stop("m1")
-            schedule = RARELY if name == "old" else "--backup-schedule=@every 1s"
-            await site.start("m1", *MASTER, f"--backup-to={name}", "--backup-volumes", schedule, **flags)
-            await until(lambda name=name: list(tmp_path.glob(f"{name}/*.snapshot")))
+        await site.stop("m1")
+        await site.start("m1", *MASTER, "--backup-to=backups", "--backup-volumes", RARELY, code=old)
+        await until(lambda: list(tmp_path.glob("backups/*.snapshot")))
     async with site_of() as cluster:
-        for name in ("old", "new"):
-            await cluster.type(f"snapshot restore-volumes {tmp_path / name} data --to-namespace {name}")
-            assert (await cluster.data(name, "data")).joinpath("rows").read_bytes() == content
+        await cluster.type(f"snapshot restore-volumes {tmp_path}/backups data --to-namespace restored")
+        assert (await cluster.data("restored", "data")).joinpath("rows").read_bytes() == content

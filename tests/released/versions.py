@@ -13,18 +13,23 @@ A release's folder in tests/testdata/released has these files, except those of l
 - api.binpb, flags.txt, modules.txt: the protobuf descriptors, commands and Python names that it offered.
 """
 
-from collections.abc import Iterator
 from pathlib import Path
-
-import pytest
 
 from scripts.harness.released_code import code_of
 from scripts.installer.programs import ROOT
 
 RELEASED = ROOT / "tests" / "testdata" / "released"
 # The commit of each release, oldest first.
-COMMITS = {"0.3.0": "cc5876a1", "0.4.0": "59b1a1ee", "0.5.0": "559652d3", "0.6.0": "66dc0d2b"}
+COMMITS = {
+    "0.3.0": "cc5876a1",
+    "0.4.0": "59b1a1ee",
+    "0.5.0": "559652d3",
+    "0.6.0": "66dc0d2b",
+    "0.7.0": "57cbffd4",
+}
 VERSIONS = list(COMMITS)
+# The only release that may run beside this checkout in one cluster.
+LAST_RELEASE = VERSIONS[-1]
 
 
 def is_at_least(version: str, oldest: str) -> bool:
@@ -32,13 +37,6 @@ def is_at_least(version: str, oldest: str) -> bool:
     return VERSIONS.index(version) >= VERSIONS.index(oldest)
 
 
-def live_versions(oldest: str = VERSIONS[0]) -> Iterator[object]:
-    """Yields the parameters of a test that runs a cluster. All releases but the newest are `exhaustive`."""
-    for version in VERSIONS[VERSIONS.index(oldest) : -1]:
-        yield pytest.param(version, marks=pytest.mark.exhaustive)
-    yield VERSIONS[-1]
-
-
-def old_code(version: str) -> Path:
+def old_code(version: str = LAST_RELEASE) -> Path:
     """Returns a folder with a release's source, ready to run in this virtual environment."""
     return code_of(COMMITS[version])

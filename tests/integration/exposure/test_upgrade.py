@@ -1,4 +1,4 @@
-"""A cluster of the last release keeps serving what it served, until its owner closes that."""
+"""A cluster that starts on the data of 0.6.0 keeps serving what it served, until its owner closes that."""
 
 from pathlib import Path
 
@@ -11,7 +11,6 @@ from tests.integration.exposure.attempts import Attempt, wait_for_answers
 from tests.integration.exposure.scene import MASTER_FLAGS, NEIGHBOUR, NODES, STRANGER, Scene, new_scene
 from tests.integration.exposure.survey import Claim, agreed_survey
 from tests.integration.netns_cluster import until
-from tests.integration.sites_cluster import master_on
 from tests.integration.vpn.clients import cluster_ip, command
 from tests.needs import needs, needs_sites
 from tests.released.versions import old_code
@@ -31,16 +30,16 @@ def test_what_was_open_stays_open_until_the_owner_closes_it(tmp_path: Path) -> N
     with new_scene(tmp_path) as scene:
         with running_code_of(old_code(VERSION)):
             scene.up(["vm"], NODES, *MASTER_FLAGS)
-        applications.apply(
-            scene,
-            applications.daemon_set("early", 9001),
-            applications.node_port("early", 30001),
-            applications.route("public", "early.example.org"),
-            applications.route("private", "early.home.arpa"),
-            applications.route("kept", "kept.home.arpa"),
-        )
-        applications.push_server(scene)
-        applications.compose_up(scene, "home", files=applications.compose_service(8001, "pi"))
+            applications.apply(
+                scene,
+                applications.daemon_set("early", 9001),
+                applications.node_port("early", 30001),
+                applications.route("public", "early.example.org"),
+                applications.route("private", "early.home.arpa"),
+                applications.route("kept", "kept.home.arpa"),
+            )
+            applications.push_server(scene)
+            applications.compose_up(scene, "home", files=applications.compose_service(8001, "pi"))
         vm = scene.network.address("vm")
         # A new cluster would serve these too.
         public = {
@@ -58,14 +57,10 @@ def test_what_was_open_stays_open_until_the_owner_closes_it(tmp_path: Path) -> N
         served = {*public, kept, *inherited}
         wait_for_answers(scene.network, served)
 
-        scene.stop(master_on("vm"))
-        scene.start_master("vm", *MASTER_FLAGS)
-        # The listing is true of the old agents too.
-        agreed_survey(scene)
-        wait_for_answers(scene.network, served)
         for node in NODES:
-            scene.stop(node)
-            scene.start_agent(node)
+            scene.cut_power(node)
+        scene.up(["vm"], NODES, *MASTER_FLAGS)
+        wait_for_answers(scene.network, served)
         # A new object inherits nothing.
         applications.apply(scene, applications.route("late", "late.home.arpa"))
         until(

@@ -7,13 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.pods.fencing import AT_MOST_ONE, LONG_LEASE_TERMS
-from scripts.harness.released_code import running_code_of
+from orchestra.objects.pods.fencing import LONG_LEASE_TERMS
 from scripts.site_network.layout import Lan
 from tests.integration.netns_cluster import until
-from tests.integration.sites_cluster import SitesCluster, is_ready, master_on
+from tests.integration.sites_cluster import SitesCluster, is_ready
 from tests.needs import needs_sites
-from tests.released.versions import old_code
 
 pytestmark = needs_sites
 
@@ -70,10 +68,10 @@ def wait_until_all_run_at_home(cluster):
     until(lambda: processes(cluster), lambda found: len(found) == len(KINDS))
 
 
-def wait_for_terms(cluster, terms="300000,pi2,pi3"):
+def wait_for_terms(cluster):
     until(
         lambda: cluster.read("node", "pi1")["metadata"]["annotations"].get(LONG_LEASE_TERMS),
-        lambda found: found == terms,
+        lambda found: found == "300000,pi2,pi3",
     )
 
 
@@ -119,15 +117,13 @@ def test_a_cut_and_the_absence_of_the_master_restart_nothing(cluster, seconds):
     assert processes(cluster) == before
 
 
-def test_the_terms_are_recorded_only_while_the_agent_enforces_them(cluster):
+def test_an_agent_that_stops_its_pods_returns_their_lease(cluster):
     before = processes(cluster)
     cluster.stop("pi1")
-    with running_code_of(old_code("0.6.0")):
-        cluster.start_agent("pi1")
-    wait_for_terms(cluster, None)
-    cluster.stop("pi1")
+    registrations = cluster.log_of("pi1").count("registered")
     cluster.start_agent("pi1", "--stop-pods")
-    wait_for_terms(cluster)
+    until(lambda: cluster.log_of("pi1").count("registered"), lambda count: count > registrations)
+    wait_until_all_run_at_home(cluster)
     assert processes(cluster) == before
     # The finalizer keeps the last status, which shows that the pod left its Services before the goodbye.
     patch = ("patch", "pod", "set-0", "--type=merge", "-p")
@@ -140,19 +136,6 @@ def test_the_terms_are_recorded_only_while_the_agent_enforces_them(cluster):
     cluster.cli(*patch, '{"metadata": {"finalizers": null}}')
     # An agent that stops its pods returns the lease, so nothing waits for its expiry.
     until(lambda: dict(ready(cluster)), lambda found: found["set"] != "pi1")
-
-
-def test_a_leader_of_0_6_0_does_not_replace_a_pod_with_the_long_lease(cluster):
-    # The eviction of this pod shows that the short lease is over.
-    cluster.cli("annotate", "pod", "bare", f"{AT_MOST_ONE}=true")
-    cluster.stop(master_on("srv"))
-    with running_code_of(old_code("0.6.0")):
-        cluster.start_master("srv", patient=False)
-    cluster.network.link("pi1", up=False)
-    until(lambda: cluster.read("pods", "--selector=app=bare")["items"], lambda found: not found)
-    assert cluster.read("pod", "set-0")["spec"]["nodeName"] == "pi1"
-    assert "deletionTimestamp" not in cluster.read("pod", "set-0")["metadata"]
-    assert [name for name, _ in processes(cluster)].count("set") == 1
 
 
 @pytest.mark.exhaustive

@@ -19,20 +19,22 @@ from orchestra_agent.runtime.local import LocalRuntime
 from tests.released.group import (
     MASTERS,
     NODE_ON_LAN,
+    RECORDED_IN,
     SERVER,
+    WEBHOOK,
     connect_lan,
     provider_of,
     start_agent,
     start_master,
     until_masters_listen,
+    webhook,
 )
 from tests.released.site import Site
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import until
 
-# `__main__.py` has mounted these.
+# `__main__.py` has mounted it.
 _CODE = Path("/srv/orchestra")
-_WORK = Path("/srv/cluster")
 _KINDS = (
     "namespaces,configmaps,secrets,serviceaccounts,services,deployments,replicasets,replicationcontrollers,"
     "statefulsets,daemonsets,controllerrevisions,jobs,cronjobs,pods,nodes,pvc,pv,pdb,quota,rolebindings,leases,"
@@ -67,20 +69,22 @@ class Recording:
             (self.folder / save_as).write_text(output)
         return output
 
-    async def start_masters(self, *flags: str) -> None:
+    async def start_masters(self) -> None:
         for name in MASTERS:
-            await start_master(self.site, name, _CODE, flags)
+            await start_master(self.site, name, _CODE)
         await until_masters_listen(self.site, *MASTERS)
         await self.site.until_done("get", "namespaces", "-s", SERVER, code=_CODE)
 
     async def run_shop(self) -> None:
-        (_WORK / "box").mkdir()
-        (_WORK / "box/run").write_text(_RUN)
+        (RECORDED_IN / "box").mkdir()
+        (RECORDED_IN / "box/run").write_text(_RUN)
         await self.type("push box box:1 -- sh run")
         manifest = (self.folder / "many.yaml").read_text()
         for number, cause in enumerate(("first", "change 2", "change 3"), 1):
             changed = manifest.replace('VERSION, value: "1"', f'VERSION, value: "{number}"')
-            (_WORK / "many.yaml").write_text(changed.replace("change-cause: first", f"change-cause: {cause}"))
+            (RECORDED_IN / "many.yaml").write_text(
+                changed.replace("change-cause: first", f"change-cause: {cause}")
+            )
             await self.type("apply -f many.yaml")
             await self.type("rollout status -n shop deploy/front")
         await self.type(
@@ -88,14 +92,14 @@ class Recording:
         )
         await self.type("rollout status -n shop sts/db")
         await self.type("exec -n shop db-0 -- cat /data/first", "volume.txt")
-        (_WORK / "snapshot.yaml").write_text(_VOLUME_SNAPSHOT)
+        (RECORDED_IN / "snapshot.yaml").write_text(_VOLUME_SNAPSHOT)
         await self.type("apply -f snapshot.yaml")
         await self.type("wait -n shop volumesnapshot/monday --for=jsonpath={.status.readyToUse}=true")
 
     async def add_certificates(self) -> None:
         own = made("shop.example.org", None, hosts=["shop.example.org"])
-        (_WORK / "own.crt").write_bytes(own.pem)
-        (_WORK / "own.key").write_bytes(own.with_key.removeprefix(own.pem))
+        (RECORDED_IN / "own.crt").write_bytes(own.pem)
+        (RECORDED_IN / "own.key").write_bytes(own.with_key.removeprefix(own.pem))
         await self.type("create secret tls own-tls -n shop --cert own.crt --key own.key")
         roots = self.folder / "ingress-roots.pem"
         roots.write_text(own.pem.decode() + await self.type("certificate root"))
@@ -116,17 +120,17 @@ class Recording:
     async def add_user(self) -> None:
         await self.type("user create ada --groups dev", "user.yaml")
         without_contexts = self.site.config
-        self.site.config = Path(shutil.copy(self.folder / "user.yaml", _WORK))
+        self.site.config = Path(shutil.copy(self.folder / "user.yaml", RECORDED_IN))
         await self.type("config kubeconfig --direct --kubeconfig direct.yaml")
         await self.type("config kubeconfig --kubeconfig plugin.yaml")
         self.site.config = without_contexts
-        plugin = yaml.safe_load((_WORK / "plugin.yaml").read_text())["users"][0]["user"]["exec"]
+        plugin = yaml.safe_load((RECORDED_IN / "plugin.yaml").read_text())["users"][0]["user"]["exec"]
         shutil.copyfile(plugin["args"][-1], self.folder / "kubeconfig-profile.json")
-        shutil.copyfile(_WORK / "plugin.yaml", self.folder / "kubeconfig.yaml")
-        shutil.copyfile(_WORK / "direct.yaml", self.folder / "kubeconfig-direct.yaml")
+        shutil.copyfile(RECORDED_IN / "plugin.yaml", self.folder / "kubeconfig.yaml")
+        shutil.copyfile(RECORDED_IN / "direct.yaml", self.folder / "kubeconfig-direct.yaml")
 
     async def run_compose_project(self) -> None:
-        shutil.copytree(self.folder / "notes", _WORK / "notes")
+        shutil.copytree(self.folder / "notes", RECORDED_IN / "notes")
         compose = "compose -f notes/compose.yaml"
         await self.type(f"{compose} up --wait")
         await self.type(
@@ -136,7 +140,7 @@ class Recording:
 
     async def set_up_wireguard(self) -> None:
         await self.type("mesh encrypt all")
-        await until((_WORK / "n1/mesh/keys.json").exists)
+        await until((RECORDED_IN / "n1/mesh/keys.json").exists)
         await self.type("vpn add laptop --owner ada --dns none", "vpn.conf")
 
     async def enable_sign_in(self) -> None:
@@ -144,17 +148,22 @@ class Recording:
         async with provider_of(self.site, self.folder) as provider:
             await self.type(f"sign-in enable {provider.enable_flags} --groups-prefix team:")
 
-    async def back_up_with_restic(self) -> None:
-        """A leader takes a backup at once if the destination has none."""
-        password = _WORK / "backup-password"
+    async def set_exposure(self) -> None:
+        await self.type("exposure private -n shop service/front")
+        await self.type("exposure trust 203.0.113.0/24")
+        await self.type("exposure route 192.168.84.0/24")
+
+    async def add_notifications(self) -> None:
+        async with webhook(self.site):
+            await self.type(f"notify add {WEBHOOK}/alerts --name home")
+            await self.type(f"notify heartbeat {WEBHOOK}/alive")
+        await self.type("notify mute job -n ci --forever")
+
+    async def enable_backups(self) -> None:
+        password = RECORDED_IN / "backup-password"
         password.touch(0o600)
         password.write_text(secrets.token_hex(24) + "\n")
-        for name in MASTERS:
-            await self.site.stop(name)
-        await self.start_masters(
-            "--backup-to=backups", "--backup-volumes", f"--backup-password-file={password}"
-        )
-        await until(lambda: list(_WORK.glob("backups/*.snapshot")))
+        await self.type(f"backup enable {RECORDED_IN}/backups --password-file={password}")
         await self.type("snapshot list backups --volumes")
 
     async def save_objects(self) -> None:
@@ -162,13 +171,13 @@ class Recording:
         await self.type("rollout history -n shop deploy/front", "history.txt")
         await self.type("snapshot save backup.snapshot")
         for name in ("backup.snapshot", "backup.snapshot.keys"):
-            shutil.copyfile(_WORK / name, self.folder / name)
+            shutil.copyfile(RECORDED_IN / name, self.folder / name)
 
     async def save_spawner_state(self) -> None:
         """Offers the spawner a next version that saves the state, and then declines to take over."""
-        runtime = await LocalRuntime.connect(_WORK / "n1")
+        runtime = await LocalRuntime.connect(RECORDED_IN / "n1")
         assert runtime is not None
-        saved = _WORK / "n1/spawner.json"
+        saved = RECORDED_IN / "n1/spawner.json"
         with contextlib.suppress(RuntimeFailure):
             await runtime._client.call(
                 "renew", program=["/bin/sh", "-c", f"cat /proc/self/fd/$1 >{saved}; exit 1"]
@@ -186,11 +195,11 @@ class Recording:
     def archive(self, name: str, *paths: str) -> None:
         # The proxy's root file system has copies of the machine's files.
         options = "--exclude=*/haproxy.*/upper/*", "--warning=no-file-ignored"
-        subprocess.run(["tar", *options, "-czf", self.folder / name, "-C", _WORK, *paths], check=True)
+        subprocess.run(["tar", *options, "-czf", self.folder / name, "-C", RECORDED_IN, *paths], check=True)
 
 
 async def record(folder: Path) -> None:
-    async with Site(_WORK) as site, Site(_WORK) as laptop:
+    async with Site(RECORDED_IN) as site, Site(RECORDED_IN) as laptop:
         await connect_lan(site, laptop)
         recording = Recording(site, folder)
         await recording.start_masters()
@@ -204,7 +213,9 @@ async def record(folder: Path) -> None:
             await recording.run_compose_project()
             await recording.set_up_wireguard()
             await recording.enable_sign_in()
-            await recording.back_up_with_restic()
+            await recording.set_exposure()
+            await recording.add_notifications()
+            await recording.enable_backups()
             await recording.save_objects()
             for name in ("n1", *MASTERS):
                 await site.stop(name)
