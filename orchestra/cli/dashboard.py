@@ -7,8 +7,11 @@ secret link. So another local user who connects to the port gains no access.
 """
 
 import asyncio
+import base64
 import contextlib
+import hashlib
 import os
+import re
 import socket
 from collections.abc import Sequence
 from typing import Final
@@ -24,6 +27,10 @@ HOST: Final = "127.0.0.1"
 # because on Linux every user can read a process's arguments. The relay redirects a request for this path to
 # the link, but only if the request comes from the OS user who started the relay.
 OPEN_PATH: Final = "/open"
+# The page holds a WebSocket to this path, and discards its session when the relay has ended.
+_PRESENCE_PATH: Final = "/dashboard/relay"
+# From RFC 6455, section 1.3.
+_WEBSOCKET_GUID: Final = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 # How long a new connection may send nothing. A browser opens connections before it needs them.
 _IDLE_TIMEOUT_SECONDS: Final = 60.0
 
@@ -42,6 +49,15 @@ def _response(status: str, text: str = "", location: str = "") -> bytes:
     head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n"
     head += f"Location: {location}\r\n" if location else "Content-Type: text/plain; charset=utf-8\r\n"
     return f"{head}\r\n".encode() + body
+
+
+def _websocket_handshake(request: bytes) -> bytes:
+    key = re.search(rb"(?im)^sec-websocket-key: *(\S+)", request)
+    if key is None:
+        return _response("400 Bad Request")
+    accept = base64.b64encode(hashlib.sha1(key[1] + _WEBSOCKET_GUID, usedforsecurity=False).digest())
+    head = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
+    return b"%bSec-WebSocket-Accept: %b\r\n\r\n" % (head, accept)
 
 
 class BrowserRelay(MasterRelay):
@@ -71,6 +87,10 @@ class BrowserRelay(MasterRelay):
                 first = await loop.sock_recv(client, CHUNK_BYTES)
             if first.startswith(f"GET {OPEN_PATH} ".encode()):
                 await loop.sock_sendall(client, _response("302 Found", location=self._location_for(client)))
+            elif first.startswith(f"GET {_PRESENCE_PATH} ".encode()):
+                await loop.sock_sendall(client, _websocket_handshake(first))
+                # The page sends nothing but the frame that closes the socket.
+                await loop.sock_recv(client, CHUNK_BYTES)
             elif first:
                 await self._relay(client, first)
 

@@ -24,12 +24,16 @@ _NO_GPU = ("--disable-gpu", "--disable-software-rasterizer")
 
 
 @asynccontextmanager
-async def chromium(*flags: str) -> AsyncIterator[Browser]:
+async def chromium(*flags: str, has_back_forward_cache: bool = False) -> AsyncIterator[Browser]:
     """Yields a browser without a window, with further flags. Raises: RuntimeError if the machine has none."""
     if (program := shutil.which(PROGRAM)) is None:
         raise RuntimeError(f"{PROGRAM} is missing (./scripts/install browser)")
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=program, args=[*_FLAGS, *_NO_GPU, *flags])
+        browser = await playwright.chromium.launch(
+            executable_path=program,
+            args=[*_FLAGS, *_NO_GPU, *flags],
+            ignore_default_args=["--disable-back-forward-cache"] if has_back_forward_cache else [],
+        )
         try:
             yield browser
         finally:

@@ -1,13 +1,9 @@
 """One command signs a browser in, and nobody else gains anything by it."""
 
 import asyncio
-import os
 import re
 import signal
 import subprocess
-import sys
-from contextlib import asynccontextmanager
-from pathlib import Path
 
 import aiohttp
 import pytest
@@ -17,31 +13,12 @@ from playwright.async_api import expect
 from orchestra.hosts.local.addresses import free_ports
 from scripts.dashboard.browser import link_to
 from tests.integration.clusters import PATIENT
-from tests.integration.dashboard.visits import MARKS, button, card, go, site_of, verdict, workload
+from tests.integration.dashboard.visits import MARKS, button, card, command, go, site_of, verdict, workload
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
 pytestmark = MARKS
 TOKEN = "Object.entries(localStorage).find(([key]) => key.startsWith('orchestra-token'))[1]"
-
-
-@asynccontextmanager
-async def command(*words, **variables):
-    """Yields a running command line, and the first link that it prints."""
-    environment = {**os.environ, "ORCHESTRA_CONFIG": "/nonexistent/config.yaml", "DISPLAY": "", **variables}
-    process = await asyncio.create_subprocess_exec(
-        Path(sys.executable).with_name("orchestra"), *words, stdout=subprocess.PIPE, env=environment
-    )
-    try:
-        async for line in process.stdout:
-            if found := re.search(r"http\S+#code=\S+", line.decode()):
-                yield process, found[0]
-                return
-        raise AssertionError("the command has printed no link")
-    finally:
-        if process.returncode is None:
-            process.send_signal(signal.SIGINT)
-        await process.communicate()
 
 
 async def status_of(url, token="", **options):
@@ -152,7 +129,7 @@ async def test_a_link_of_another_user_replaces_a_session_only_after_confirmation
         # A further link of the same user needs no confirmation.
         token = await page.evaluate(TOKEN)
         await page.goto(await link_to(site.master, other, "default"))
-        await until(lambda: page.evaluate(TOKEN), lambda new: new != token)
+        await page.wait_for_function(f"(old) => {TOKEN} !== old", arg=token)
 
 
 async def test_a_revoked_user_is_signed_out_and_a_pasted_token_signs_in(site):

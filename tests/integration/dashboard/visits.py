@@ -1,8 +1,15 @@
 """A cluster with a browser beside it. Each page that it opens must stay free of errors and of other hosts."""
 
+import asyncio
 import json
+import os
+import re
+import signal
+import subprocess
+import sys
 import uuid
 from contextlib import asynccontextmanager
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -105,6 +112,25 @@ class Site:
                 await go(page, address + f"?namespace={namespace}" * bool(namespace))
             yield page
         assert faults == []
+
+
+@asynccontextmanager
+async def command(*words, **variables):
+    """Yields a running command line, and the first link that it prints."""
+    environment = {**os.environ, "ORCHESTRA_CONFIG": "/nonexistent/config.yaml", "DISPLAY": "", **variables}
+    process = await asyncio.create_subprocess_exec(
+        Path(sys.executable).with_name("orchestra"), *words, stdout=subprocess.PIPE, env=environment
+    )
+    try:
+        async for line in process.stdout:
+            if found := re.search(r"http\S+#code=\S+", line.decode()):
+                yield process, found[0]
+                return
+        raise AssertionError("the command has printed no link")
+    finally:
+        if process.returncode is None:
+            process.send_signal(signal.SIGINT)
+        await process.communicate()
 
 
 async def go(page, address):

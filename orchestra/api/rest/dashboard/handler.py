@@ -110,7 +110,8 @@ class Dashboard:
                     return HttpResponse(204)
                 if request.method == "GET":
                     return json_reply({"user": await sessions.user_of_code(credential)}, _NO_STORE)
-                return json_reply({"token": await sessions.begin(credential)}, _NO_STORE)
+                seconds = await sessions.seconds_left(credential)
+                return json_reply({"token": await sessions.begin(credential), "seconds": seconds}, _NO_STORE)
         except (StoreUnavailable, TimeoutError):
             raise Unavailable("no majority of masters answers: try again", retry_after_ms=1000) from None
 

@@ -141,6 +141,17 @@ class BrowserSessions:
         await self._find(code)
         return self._unused_session(code).name
 
+    async def seconds_left(self, code: str) -> int:
+        """Returns the longest time that the session of a code can last. The code stays valid."""
+        await self._find(code)
+        session = self._unused_session(code).session
+        # Renewals move the end of a provider's session.
+        return (
+            DEFAULT_SECONDS
+            if session.HasField("provider")
+            else session.ends_seconds - self._cache.now_seconds()
+        )
+
     async def begin(self, code: str) -> str:
         """Exchanges a code for the token of its session."""
         token = _new_token(token_id(code))

@@ -2,10 +2,11 @@
 
 import { h, render } from "preact";
 import { useErrorBoundary } from "preact/hooks";
-import { renewSession, takeReturnAddress, token } from "./lib/api.js";
+import { renewSession, takeReturnAddress } from "./lib/api.js";
 import { tags } from "./lib/dom.js";
 import { openLink, unconfirmedLink } from "./lib/links.js";
 import { href, replaceAddress, route } from "./lib/routes.js";
+import { markAsShowing, token } from "./lib/session.js";
 import { useLoad } from "./lib/signals.js";
 import { failure, group, loading, Title } from "./parts/bits.js";
 import { Frame } from "./parts/frame.js";
@@ -83,7 +84,8 @@ function App() {
   const link = unconfirmedLink.use();
   if (link) return h(ConfirmLink, link);
   if (!session) return h(SignIn, null);
-  return h(Frame, { key: session }, h(View, { key: parts.slice(0, 5).join("/"), name: parts[0] ?? "" }));
+  markAsShowing();
+  return h(Frame, null, h(View, { key: parts.slice(0, 5).join("/"), name: parts[0] ?? "" }));
 }
 
 /** Takes the code out of the address before anything else, so that no bookmark has it. */
@@ -95,7 +97,11 @@ async function takeCode() {
   await openLink(code);
 }
 
-addEventListener("hashchange", takeCode);
+// A link may begin another session, which needs a document of its own.
+addEventListener(
+  "hashchange",
+  () => new URLSearchParams(location.hash.slice(1)).get("code") && location.reload(),
+);
 if (!location.hash.includes("code=")) renewSession();
 await takeCode();
 render(h(App, null), /** @type {HTMLElement} */ (document.getElementById("app")));

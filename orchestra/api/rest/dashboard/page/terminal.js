@@ -5,10 +5,13 @@ import { Terminal } from "@xterm/xterm";
 import { openSocket } from "./lib/api.js";
 import { PODS, pathOf } from "./lib/kinds.js";
 import { withoutEscapes } from "./lib/logs.js";
+import { markAsShowing } from "./lib/session.js";
+import { checkSession } from "./lib/session-checks.js";
 
 const [STDIN, STDOUT, STATUS, RESIZE] = [0, 1, 3, 4];
 const SHELL = ["sh", "-c", "export TERM=xterm-256color; command -v bash >/dev/null && exec bash; exec sh"];
 
+markAsShowing();
 const given = new URLSearchParams(location.hash.slice(1));
 const [namespace, pod, container] = ["namespace", "pod", "container"].map((name) => given.get(name) ?? "");
 document.title = `${pod} · Terminal`;
@@ -60,4 +63,7 @@ socket.onmessage = (event) => {
     outcome = JSON.parse(new TextDecoder().decode(message.subarray(1))).message ?? "The shell has ended.";
   }
 };
-socket.onclose = () => terminal.write(`\r\n\x1b[0;33m${withoutEscapes(outcome)}\x1b[0m\x1b[?25l\r\n`);
+socket.onclose = () => {
+  terminal.write(`\r\n\x1b[0;33m${withoutEscapes(outcome)}\x1b[0m\x1b[?25l\r\n`);
+  checkSession();
+};

@@ -1,28 +1,12 @@
 /** Calls the masters with the session's token. All paths are relative to the page, for proxies. */
 
-import { Signal } from "./signals.js";
+import { awaitBeforeLeaving, BASE, beginSession, endSession, signInProblem, token } from "./session.js";
 
-const BASE = new URL("../", import.meta.url);
-// Two clusters may stand behind one proxy.
-const TOKEN_KEY = `orchestra-token:${BASE.pathname}`;
 // Set from a sign-out until the next sign-in.
 const SIGNED_OUT_KEY = `orchestra-signed-out:${BASE.pathname}`;
 // The address of the view that was open when the browser left for the provider.
 const RETURN_KEY = `orchestra-return:${BASE.pathname}`;
 const RENEW_EVERY_MS = 5 * 60_000;
-
-/** The session's token, or "" while nobody is signed in. All tabs share it. */
-export const token = new Signal(localStorage.getItem(TOKEN_KEY) ?? "");
-/** Why the last session has ended or did not begin. */
-export const signInProblem = new Signal("");
-addEventListener("storage", () => token.set(localStorage.getItem(TOKEN_KEY) ?? ""));
-
-/** @param {string} value */
-export function keepToken(value) {
-  if (value) localStorage.setItem(TOKEN_KEY, value);
-  else localStorage.removeItem(TOKEN_KEY);
-  token.set(value);
-}
 
 /** A refusal of a master. Its code is 0 if no master has answered. */
 export class ApiError extends Error {
@@ -94,9 +78,9 @@ export async function send(path, { query = {}, method = "GET", body, type, accep
   const status = await response
     .json()
     .catch(() => ({ message: `no master answers (HTTP ${response.status})` }));
-  if (response.status === 401 && shown === token.value) {
+  if (response.status === 401 && shown && shown === token.value) {
     signInProblem.set(status.message);
-    keepToken("");
+    endSession();
   }
   throw new ApiError({ ...status, code: response.status });
 }
@@ -153,8 +137,8 @@ export async function whoAmI(bearer) {
  */
 export async function signIn(code) {
   try {
-    keepToken((await (await send("session", { method: "POST", bearer: code })).json()).token);
-    signInProblem.set("");
+    const begun = await (await send("session", { method: "POST", bearer: code })).json();
+    beginSession(begun.token, begun.seconds);
     localStorage.removeItem(SIGNED_OUT_KEY);
   } catch (error) {
     signInProblem.set(/** @type {Error} */ (error).message);
@@ -184,21 +168,26 @@ export function takeReturnAddress() {
  */
 export async function renewSession() {
   if (!token.value) return;
-  await send("sign-in/renew", { method: "POST" }).catch((error) => {
+  const renewal = send("sign-in/renew", { method: "POST" }).catch((error) => {
     if (!(error instanceof ApiError)) throw error;
     // Another request may have signed the browser out first, with a message that does not know the reason.
     if (error.code === 401 && !token.value) signInProblem.set(error.message);
   });
+  awaitBeforeLeaving(renewal);
+  await renewal;
 }
 setInterval(renewSession, RENEW_EVERY_MS);
 
-/** Ends the session at the masters, and in any case forgets its token. */
-export async function signOut() {
-  const problem = await send("session", { method: "DELETE" }).then(
-    () => "",
-    (error) => `this browser is signed out, but the session could not be ended: ${error.message}`,
+/** Forgets the session at once, and ends it at the masters. */
+export function signOut() {
+  const failure = "this browser is signed out, but the session could not be ended";
+  signInProblem.set(`${failure}: no master answers`);
+  awaitBeforeLeaving(
+    send("session", { method: "DELETE" }).then(
+      () => signInProblem.set(""),
+      (error) => signInProblem.set(`${failure}: ${error.message}`),
+    ),
   );
-  signInProblem.set(problem);
   localStorage.setItem(SIGNED_OUT_KEY, "yes");
-  keepToken("");
+  endSession();
 }

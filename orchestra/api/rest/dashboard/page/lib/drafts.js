@@ -1,9 +1,11 @@
 /** Keeps what the user has typed and not yet saved, so that a look at another tab or view loses nothing. */
 
 import { useState } from "preact/hooks";
+import { token } from "./session.js";
 
 const drafts = /** @type {Map<string, { base: string, text: string }>} */ (new Map());
-addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
+// Nobody is asked whether to keep the drafts of a session that has ended.
+addEventListener("beforeunload", (event) => token.value && drafts.size && event.preventDefault());
 
 /**
  * Returns a text that is being edited and the one from which it was begun, and what changes it.

@@ -5,13 +5,13 @@
  * then act as the sender, and might type a password into a Secret that the sender can read.
  */
 
-import { call, hasCode, signIn, signInProblem, token, whoAmI } from "./api.js";
+import { call, hasCode, signIn, whoAmI } from "./api.js";
+import { signInProblem, token } from "./session.js";
+import { IS_LOOPBACK } from "./session-checks.js";
 import { Signal } from "./signals.js";
 
 // The masters set this cookie to the ID in the code when this browser returns from the provider.
 const NEW_SESSION_COOKIE = "__Host-orchestra-new-session";
-// The host names in the links of `orchestra dashboard` without --url, of `orchestra up`, and of an SSH tunnel.
-const LOOPBACK = /^(localhost|127(\.\d+){3}|\[::1\])$/;
 
 /**
  * @typedef {object} Link
@@ -41,7 +41,7 @@ async function fetchCurrentUser() {
 async function linkToConfirm(code) {
   const currentUser = await fetchCurrentUser();
   const isOwnSignIn = document.cookie.split("; ").includes(`${NEW_SESSION_COOKIE}=${code.split(".")[0]}`);
-  if (!currentUser && (isOwnSignIn || LOOPBACK.test(location.hostname))) return undefined;
+  if (!currentUser && (isOwnSignIn || IS_LOOPBACK)) return undefined;
   const { user } = await call("session", { bearer: code });
   return user === currentUser ? undefined : { code, user, currentUser };
 }

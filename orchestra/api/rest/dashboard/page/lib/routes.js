@@ -11,12 +11,17 @@
  */
 
 import { searchOf } from "./api.js";
+import { times, token } from "./session.js";
 import { Signal } from "./signals.js";
 
 /** @typedef {{ parts: string[], query: URLSearchParams, namespace: string }} Route */
 
+const sessionMark = () => token.value && (times().began ?? 0);
+
 /** @returns {Route} */
 function current() {
+  // Back does not lead to the objects and searches of an earlier session.
+  if (history.state && history.state.began !== sessionMark()) history.replaceState(null, "", "#/");
   const [path = "", search] = location.hash.slice(1).split("?");
   const query = new URLSearchParams(search);
   // This decodes as a parameter is decoded, which never fails.
@@ -30,6 +35,11 @@ function current() {
 
 export const route = new Signal(current());
 addEventListener("hashchange", () => route.set(current()));
+
+/** Marks the present entry of the browser's history as one of this session. */
+export function markAddress() {
+  history.replaceState({ began: sessionMark() }, "");
+}
 
 /**
  * Returns the address of a view, with the namespace that is chosen now.

@@ -138,6 +138,7 @@ export function searchField(name, value, onChange) {
       "aria-label": name,
       "aria-keyshortcuts": "/",
       placeholder: name,
+      autocomplete: "off",
       autocapitalize: "off",
       spellcheck: false,
       maxLength: 253,

@@ -7,7 +7,7 @@ import { classes, tags } from "../lib/dom.js";
 import { titleOf } from "../lib/kinds.js";
 import { useOverview } from "../lib/overview.js";
 import { useRights } from "../lib/rights.js";
-import { href, listHref, route, withQuery } from "../lib/routes.js";
+import { href, listHref, markAddress, route, withQuery } from "../lib/routes.js";
 import { Signal, useLoad } from "../lib/signals.js";
 import { useList } from "../lib/streams.js";
 import { action, badge, icon } from "./bits.js";
@@ -74,7 +74,10 @@ function namespaceField(namespace) {
     choose(String(new FormData(event.currentTarget).get("namespace")).trim());
   };
   const attributes = { name: "namespace", "aria-label": "Namespace", placeholder: "All namespaces" };
-  return form({ onSubmit }, input({ ...attributes, key: namespace, defaultValue: namespace }));
+  return form(
+    { onSubmit },
+    input({ ...attributes, autocomplete: "off", key: namespace, defaultValue: namespace }),
+  );
 }
 
 /** @param {{ namespace: string }} props */
@@ -140,6 +143,8 @@ export function Frame({ children }) {
   const [view = ""] = parts;
   const [isOpen, setOpen] = useState(false);
   const user = useLoad(() => whoAmI(), "", { everyMs: 30_000 }).value;
+  // A bookmark that is opened with an expired token stays unmarked, and so is shown after the sign-in.
+  useEffect(() => void (user && markAddress()), [user, route.value]);
   const [mayHere, mayEverywhere] = [useRights(namespace), useRights("")];
   const health = latestHealth.use();
   useEffect(() => {

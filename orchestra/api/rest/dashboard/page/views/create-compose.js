@@ -2,7 +2,6 @@
 
 import { h } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { token } from "../lib/api.js";
 import { carryOut, confirmPlan, fetchPlan, stepsOf } from "../lib/compose.js";
 import { tags } from "../lib/dom.js";
 import { useDraft } from "../lib/drafts.js";
@@ -26,10 +25,9 @@ const PAUSE_MS = 800;
 const PLACEHOLDER = "# Paste compose.yaml here.\nservices:\n  web:\n    image: nginx:1.27";
 /** @type {Record<Note["level"], State>} The most important level comes first. */
 const LOOKS = { error: "BAD", warning: "BUSY", info: "IDLE" };
-const NOTHING = { session: "", compose: "", settings: JSON.stringify({ env: "", name: "", namespace: "" }) };
 
 /** What was last deployed. It stays in the tab until the session ends, so that it can be corrected. */
-let deployed = NOTHING;
+let deployed = { compose: "", settings: JSON.stringify({ env: "", name: "", namespace: "" }) };
 
 /**
  * @param {Note[]} notes
@@ -85,9 +83,8 @@ function verdict({ notes, project, namespace }) {
 }
 
 export function ComposeTab() {
-  const last = deployed.session === token.value ? deployed : NOTHING;
-  const [{ text }, setText] = useDraft("compose", last.compose);
-  const [{ text: settingsText }, setSettingsText] = useDraft("compose-settings", last.settings);
+  const [{ text }, setText] = useDraft("compose", deployed.compose);
+  const [{ text: settingsText }, setSettingsText] = useDraft("compose-settings", deployed.settings);
   /** @type {{ env: string, name: string, namespace: string }} */
   const settings = JSON.parse(settingsText);
   /** @param {Partial<typeof settings>} fields */
@@ -128,7 +125,7 @@ export function ComposeTab() {
     const report = (/** @type {string} */ progress) => setAttempt(({ round }) => ({ round, progress }));
     try {
       await carryOut(await confirmPlan({ ...request, images }, shown, report), report);
-      deployed = { session: token.value, compose: text, settings: settingsText };
+      deployed = { compose: text, settings: settingsText };
       setText();
       setSettingsText();
       if (route.value.parts[1] === "compose") location.assign(href([], { namespace: shown.namespace }));

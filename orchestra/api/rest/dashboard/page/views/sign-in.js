@@ -1,17 +1,10 @@
 /** The sign-in page for a browser without a session, and the confirmation of a sign-in link. */
 
 import { h } from "preact";
-import {
-  call,
-  keepToken,
-  renewSession,
-  signIn,
-  signInAtProvider,
-  signInProblem,
-  whoAmI,
-} from "../lib/api.js";
+import { call, renewSession, signIn, signInAtProvider, whoAmI } from "../lib/api.js";
 import { tags } from "../lib/dom.js";
 import { unconfirmedLink } from "../lib/links.js";
+import { beginSession, signInProblem } from "../lib/session.js";
 import { useLoad } from "../lib/signals.js";
 import { action, Command, failure, Title } from "../parts/bits.js";
 
@@ -24,8 +17,7 @@ async function takeToken(event) {
   try {
     if (!/^[!-~]+$/.test(pasted)) throw new Error("a token has neither spaces nor special letters");
     await whoAmI(pasted);
-    signInProblem.set("");
-    keepToken(pasted);
+    beginSession(pasted);
   } catch (error) {
     signInProblem.set(/** @type {Error} */ (error).message);
   }
