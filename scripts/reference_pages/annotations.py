@@ -26,6 +26,8 @@ class _Entry(NamedTuple):
     means: str
     see: str = ""
     suffix: str = ""
+    values: str = ""
+    per_container: str = ""
 
 
 def names_in(sources: Mapping[str, str]) -> dict[str, str]:

@@ -90,6 +90,8 @@ async def _patch(deployed: DeployedProject, workload: Workload, patch: dict[str,
 
 def as_new_job(job: batch.Job) -> batch.Job:
     """Returns a stored Job without its status, and without what the API server has generated for it."""
+    from orchestra.objects.own_names.problems import drop_ineffective
+
     new = batch.Job(spec=job.spec)
     new.metadata.name = job.metadata.name
     new.metadata.namespace = job.metadata.namespace
@@ -99,6 +101,7 @@ def as_new_job(job: batch.Job) -> batch.Job:
     new.spec.ClearField("selector")
     for label in JOB_LABELS:
         new.spec.template.metadata.labels.pop(label, None)
+    drop_ineffective(new)
     return new
 
 

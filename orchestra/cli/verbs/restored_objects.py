@@ -14,13 +14,14 @@ from orchestra.cli.session import Session
 from orchestra.control.controllers.network.plans.load_balancers import ingress_addresses, is_within
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
-from orchestra.master.backups.restored_state import RESTORER, field_managers, lasting_status
+from orchestra.master.backups.restored_state import field_managers, lasting_status
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects.codec import to_json
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import SERVICE, SERVICE_CIDR, Kind
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.network.ranges import KUBERNETES, parse_pool, ranges_of
+from orchestra.objects.own_names import RESTORER
 from orchestra.objects.volumes import RESTORING
 from orchestra.pb import batch, core
 

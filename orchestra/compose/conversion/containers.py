@@ -15,6 +15,7 @@ from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
 from orchestra.compose.conversion.gpus import set_gpus
 from orchestra.compose.conversion.groups import Group, Member
+from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.model import Service
 from orchestra.compose.model.common import Hook
 from orchestra.compose.project import KeyPath
@@ -184,9 +185,12 @@ def _set_security(context: Context, member: Member) -> None:
             security.capabilities.add.extend(added)
             security.capabilities.drop.extend(dropped)
     for index, option in enumerate(service.get("security_opt", ())):
-        problem = _apply_security_option(security, option)
-        if problem:
-            context.warn(member.path("security_opt", index), f"is not applied: {problem}")
+        path = member.path("security_opt", index)
+        if re.fullmatch("systempaths[:=]unconfined", option):
+            if not is_privileged:
+                context.warn(path, "is not applied: only a privileged container sees all of /proc and /sys")
+        elif problem := _apply_security_option(security, option):
+            refuse(context, path, problem)
 
 
 def _capabilities(context: Context, texts: Sequence[str], path: KeyPath) -> list[str]:
@@ -200,7 +204,7 @@ def _capabilities(context: Context, texts: Sequence[str], path: KeyPath) -> list
 def _apply_security_option(security: core.SecurityContext, option: str) -> str:
     """Applies an entry of `security_opt`. Returns why that is impossible, or ""."""
     key, _, value = re.sub("[:=]", "=", option, count=1).partition("=")
-    match key, value:
+    match key, value.lower() if key == "no-new-privileges" else value:
         case "no-new-privileges", "" | "true" | "1":
             if security.privileged:
                 return "a privileged container can always gain privileges"
@@ -222,11 +226,9 @@ def _apply_security_option(security: core.SecurityContext, option: str) -> str:
             security.appArmorProfile.type = "Localhost"
             security.appArmorProfile.localhostProfile = value
         case "seccomp", _:
-            return "the container gets the default seccomp profile; seccomp=unconfined turns that off"
+            return "containers get the default seccomp profile, or none with seccomp=unconfined"
         case "label", _:
             return "containers get no SELinux label"
-        case "systempaths", _:
-            return "" if security.privileged else "only a privileged container sees all of /proc and /sys"
         case _:
             return "Orchestra does not know this option"
     return ""
@@ -281,7 +283,7 @@ def _set_hook_user(context: Context, hooks: Sequence[Hook], member: Member, key:
         if user == own:
             continue
         if len(set(users)) > 1:
-            context.warn(path, f"is not applied: give all commands of {key} the same user")
+            context.error(path, f"cannot be applied: give all commands of {key} the same user")
         elif nodes_can_apply(context, path):
             try:
                 check_options({"user": user}, "")

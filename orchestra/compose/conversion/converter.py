@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from orchestra.compose.conversion.checks.own_names import check_own_names
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.containers import configure_container
 from orchestra.compose.conversion.context import Context
@@ -47,6 +48,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
     if context.existing(kinds.NAMESPACE, context.namespace) is None:
         # It has no label of the project, so that nothing deletes it together with the claims in it.
         context.add(core.Namespace(metadata=meta.ObjectMeta(name=context.namespace)), ("name",))
+    check_own_names(context)
     report_unapplied(context)
     groups = group_services(context)
     for group in groups:

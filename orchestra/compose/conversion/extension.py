@@ -62,7 +62,9 @@ def service_extension(context: Context, service: str) -> ServiceExtension:
         context.error((*path, "certificate"), f"must be {https.ACME} or {https.CLUSTER}")
         certificate = https.AUTO
     exposure = str(settings.get("exposure", ""))
-    if exposure not in ("", PUBLIC, PRIVATE):
+    written = context.services[service].get(EXTENSION)
+    # An unset variable must not make a service public.
+    if isinstance(written, dict) and "exposure" in written and exposure not in (PUBLIC, PRIVATE):
         context.error((*path, "exposure"), f"must be {PUBLIC} or {PRIVATE}")
         exposure = PRIVATE
     node = _object_name(context, settings, "node", path)

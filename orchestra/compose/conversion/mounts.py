@@ -20,6 +20,7 @@ from orchestra.compose.conversion.files import mount_content, mount_secrets_and_
 from orchestra.compose.conversion.groups import Group, Member, referenced_service
 from orchestra.compose.conversion.locations import Locations
 from orchestra.compose.conversion.options import add_tmpfs
+from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.model import Mount
 from orchestra.compose.project import KeyPath
 from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
@@ -259,7 +260,8 @@ class _Mounts:
                 "Enabled" if options.get("recursive") == "readonly" else "IfPossible"
             )
         if options.get("recursive") == "disabled":
-            self._context.warn(entry.path, "the file systems that are mounted below the path are included")
+            why = "with `recursive: disabled`, the file systems below the path would still be included"
+            refuse(self._context, entry.path, why)
 
     def _add_named(self, group: Group, member: Member, target: str, entry: _Entry) -> None:
         context = self._context

@@ -55,9 +55,10 @@ def add_services(context: Context, groups: Sequence[Group]) -> dict[Group, list[
         for member in group.members:
             _declare_ports(group, member)
             if group.template.spec.hostNetwork and member.extension.exposure == PRIVATE:
-                context.warn(
+                context.error(
                     member.path(EXTENSION, "exposure"),
-                    "does not close ports in the host's network: use the machine's firewall",
+                    "cannot close ports in the host's network: replace `network_mode: host` with `ports`, or "
+                    "remove this key and use the machine's firewall",
                 )
             if member.extension.routes:
                 _add_ingress(context, group, member, routes)

@@ -1,5 +1,6 @@
 """Reports the keys of a Compose project that the conversion does not apply.
 
+A protection is an error, because the project would be less safe than its file says. Other keys are warnings.
 A value that changes nothing a user could observe gets no note, such as `logging.driver: json-file`.
 tests/unit/compose/conversion/test_keys.py lists those keys, and fails for any key of the model that is
 neither converted, reported nor listed.
@@ -10,7 +11,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from orchestra.compose.conversion.context import Context
-from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.model import Network, Service
 from orchestra.compose.model.deploy import Deploy
 from orchestra.compose.project import KeyPath
@@ -57,6 +57,14 @@ _DEFAULT_NETWORK_OPTIONS: Final = (
     ("enable_ip_masquerade", "true"),
     ("enable_ipv6", "false"),
 )
+# As Go reads a boolean, in lower case.
+_FALSE: Final = ("false", "f", "0")
+# NAME=VALUE of the options that close or encrypt a network.
+_RESTRICTING_NETWORK_OPTION: Final = re.compile(
+    rf"(enable_icc|enable_ip_masquerade)=({'|'.join(_FALSE)})|gateway_mode_ipv[46]=isolated"
+    rf"|(encrypted|inhibit_ipv4)=(?!({'|'.join(_FALSE)})$).*",
+    re.IGNORECASE,
+)
 # The options of a bridge network that are applied, or that make no difference here.
 _HARMLESS_NETWORK_OPTION: Final = re.compile(
     r"com\.docker\.network\.(bridge\.(host_binding_ipv4|name)|driver\.mtu)"
@@ -65,8 +73,6 @@ _HARMLESS_NETWORK_OPTION: Final = re.compile(
 
 def report_unapplied(context: Context) -> None:
     model = context.project.model
-    if EXTENSION in model:
-        context.warn((EXTENSION,), "is not applied here: it belongs to a service, a volume or a bind mount")
     for name, service in context.services.items():
         _report_service(context, service, ("services", name))
     for name, network in model.get("networks", {}).items():
@@ -81,6 +87,11 @@ def report_unapplied(context: Context) -> None:
 
 def _warn(context: Context, path: KeyPath, reason: str) -> None:
     context.warn(path, f"is not applied: {reason}")
+
+
+def refuse(context: Context, path: KeyPath, reason: str) -> None:
+    """Reports a protection that cannot be applied."""
+    context.error(path, f"cannot be applied: {reason}. Remove it to run without this protection")
 
 
 def _report_keys(
@@ -108,13 +119,20 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
         context.info((*path, "develop"), "files are not watched: run `up` again after a change")
     if service.get("cgroup") == "host":
         _warn(context, (*path, "cgroup"), "the container sees only its own control group")
-    if service.get("isolation", "default") != "default":
-        _warn(context, (*path, "isolation"), "it is for Windows containers")
+    isolation = service.get("isolation", "default")
+    if isolation != "default":
+        report = _warn if isolation == "process" else refuse
+        report(context, (*path, "isolation"), "it is for Windows containers")
     if service.get("userns_mode", "host") != "host":
-        _warn(context, (*path, "userns_mode"), "containers have the node's user ids")
-    if service.get("logging", {}).get("driver", "local") not in ("json-file", "local"):
-        _warn(
-            context, (*path, "logging"), "the node keeps the container's output, for `orchestra compose logs`"
+        refuse(context, (*path, "userns_mode"), "containers have the node's user ids")
+    logging = service.get("logging", {})
+    driver = logging.get("driver", "local")
+    if driver not in ("json-file", "local"):
+        # With other drivers, Docker too keeps a copy for `docker logs`.
+        is_cached = str(logging.get("options", {}).get("cache-disabled", "false")).lower() in _FALSE
+        report = _warn if driver != "none" and is_cached else refuse
+        report(
+            context, (*path, "logging"), "the node keeps the container's output, for whoever may read logs"
         )
 
 
@@ -145,11 +163,16 @@ def _report_network(context: Context, network: Network, path: KeyPath) -> None:
             "pods get no address on your network. Use `ports`, `network_mode: host`, or a "
             "LoadBalancer Service",
         )
+    elif driver in ("none", "null"):
+        refuse(context, (*path, "driver"), "a service without a network has `network_mode: none`")
     elif driver not in ("bridge", "overlay", "default"):
         _warn(context, (*path, "driver"), "all pods are in the cluster's network")
     for option, value in network.get("driver_opts", {}).items():
         is_default = (option.rpartition(".")[2], value) in _DEFAULT_NETWORK_OPTIONS
-        if not is_default and not _HARMLESS_NETWORK_OPTION.fullmatch(option):
+        if _RESTRICTING_NETWORK_OPTION.fullmatch(f"{option.rpartition('.')[2]}={value}"):
+            why = "a network can only be closed with `internal`, and encrypted with `orchestra mesh encrypt`"
+            refuse(context, (*path, "driver_opts", option), why)
+        elif not is_default and not _HARMLESS_NETWORK_OPTION.fullmatch(option):
             _warn(context, (*path, "driver_opts", option), "all pods are in the cluster's network")
     ipam = network.get("ipam", {})
     if ipam.keys() & {"config", "options"} or ipam.get("driver", "default") != "default":

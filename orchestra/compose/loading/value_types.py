@@ -277,7 +277,7 @@ class Section:
             return 'unknown key: a service must be indented under the key "services"'
         if len(path) == 2 and path[0] == "services" and path[1] in RESOURCE_KINDS:
             return f'unknown key: "{path[1]}" is indented like a service, but belongs at the top level'
-        return "unknown key" + suggestion(key, self.keys)
+        return "unknown key" + suggestion(key, {**self.keys, "x-orchestra": None})
 
 
 def _extension(decoding: Decoding, node: Node, path: KeyPath) -> object:

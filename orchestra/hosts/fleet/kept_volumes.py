@@ -23,6 +23,7 @@ from orchestra.hosts.services.layout import AGENT, DATA_DIRS
 from orchestra.objects import volumes
 from orchestra.objects.codec.manifest import from_manifest, to_manifest
 from orchestra.objects.kinds import PERSISTENT_VOLUME, ApiObject
+from orchestra.objects.own_names.problems import drop_ineffective
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
@@ -217,6 +218,8 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
     # The host may have another name than it had when the manifest was written.
     follow_renamed_node(data_objects, listed[0], remote.name)
     kept = [reusable_volume(each, remote.name) for each in await _with_data(remote, listed)]
+    for each in (*kept, *data_objects):
+        drop_ineffective(each)
     missing = [each for each in kept if each.metadata.name not in known]
     if missing:
         await cluster.run("create", "-f", "-", stdin=json.dumps(_list_manifest(missing)).encode())

@@ -11,6 +11,7 @@ from orchestra.objects import volumes
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds.served import ParsedObject
+from orchestra.objects.own_names import RESTORER
 from orchestra.objects.ownership import field_sets
 from orchestra.objects.ownership.entries import from_messages, to_message
 from orchestra.objects.volumes.backups import BACKUP, EXCLUDE
@@ -18,8 +19,6 @@ from orchestra.objects.volumes.pauses import MAX_PAUSE
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, meta, storage
 
-# The field manager of all subcommands of `orchestra snapshot`.
-RESTORER: Final = "orchestra-snapshot"
 _GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
 # A volume's annotations with these prefixes describe its data on the nodes, or its binding.
 _VOLUME_STATE: Final = ("orchestra.dev/", "pv.kubernetes.io/")

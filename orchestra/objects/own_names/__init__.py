@@ -1,1 +1,11 @@
-"""The names under `orchestra.dev/`: their list, and the check of an object's annotations and labels against it."""
+"""The names under `orchestra.dev/`: their list, and the check of what a client writes against it.
+
+A name that is misspelled or in the wrong place has no effect, so its writer would rely on a protection that
+does not exist. `usages` finds the names in an object, and loads nothing else. `problems` judges them by the
+`catalog`.
+"""
+
+from typing import Final
+
+# The field manager of all subcommands of `orchestra snapshot`. What a restore writes is not refused.
+RESTORER: Final = "orchestra-snapshot"

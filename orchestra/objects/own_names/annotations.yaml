@@ -1,15 +1,24 @@
-# Describes every name under orchestra.dev/ in the product's source. After a change, run ./scripts/reference,
-# which generates docs/reference/annotations.md. The texts are Markdown. The fields of a name:
+# Describes every name under orchestra.dev/ in the product's source. The masters refuse any other name, and a name in
+# another place. After a change, run ./scripts/reference, which generates docs/reference/annotations.md. The texts are
+# Markdown. A section's `form` is annotation or label, unless it has names of other things. The fields of a name:
 #
-#   where   the kinds that have it
-#   by      who sets it
-#   means   its meaning and its values
-#   see     optional: the section of the manual that says more, relative to docs/
-#   suffix  optional, for a prefix: a placeholder for the rest of the name
+#   where          the kinds that have it. The masters read each capitalized word as a kind, a name in backticks after
+#                  it as the only object, `workload` as all kinds with pods, and `any object`. A beginning such as
+#                  `label of` or `annotation or label of` replaces the section's form.
+#   by             who sets it. What only a command sets may be copied to any object.
+#   means          its meaning and its values
+#   see            optional: the section of the manual that says more, relative to docs/
+#   suffix         optional, for a prefix: a placeholder for the rest of the name
+#   values         optional: all valid values, separated by spaces
+#   per_container  optional: NAME.CONTAINER is valid too
 introduction: |
   These are all names under `orchestra.dev/` that you can set or see. Kubernetes' own annotations and labels keep
   their meaning. [Ingress](../how-to/ingress.md#annotations) lists the annotations of other ingress controllers
   that Orchestra understands.
+
+  **Any other name is an error**, and so is a name in a place where it has no effect. The masters check annotations,
+  labels and a pod's choice of nodes, also in templates and custom resources. What is already stored only causes a
+  warning: in an update, a rollback or a restore, and in the objects that controllers make from it.
 
   `CONTAINER` stands for the name of a container, and `NETWORK` for that of a Compose network. The ServiceCIDR
   `kubernetes` holds [the cluster's address settings](addresses.md#change-a-range), which the *first master* saves
@@ -26,10 +35,12 @@ unlisted:
   orchestra.dev/token: an obsolete annotation, which the leader only removes
 sections:
 - title: Annotations that you set
+  form: annotation
   introduction: An annotation of a pod usually goes into the pod template of its workload.
   names:
     orchestra.dev/at-most-one:
-      where: Pod
+      where: Pod, VolumeAttachment
+      values: true pinned false
       by: you, or the StatefulSet controller
       means: >-
         `"true"`: the pod never runs at the same time as its replacement, because a node that loses contact
@@ -39,7 +50,7 @@ sections:
         sets `"true"` on a VolumeAttachment that only such pods use.
       see: how-to/workloads.md#at-most-one-pod-per-ordinal
     orchestra.dev/max-pause:
-      where: PersistentVolumeClaim, Pod
+      where: annotation or label of a PersistentVolumeClaim, PersistentVolume, Pod
       by: you
       means: >-
         How long pods may be paused for a consistent copy, such as `10s`. The default is `5m`. On a pod, it
@@ -47,6 +58,7 @@ sections:
       see: how-to/volume-copies.md#the-pause
     orchestra.dev/certificate:
       where: Ingress, Gateway, ListenerSet
+      values: acme cluster auto none
       by: you, or `orchestra expose`
       means: >-
         Requests HTTPS certificates, and names their issuer. `acme`: an ACME certificate authority (CA), by
@@ -60,7 +72,7 @@ sections:
       means: A new value ends the back-off after a failed attempt to get a certificate.
       see: how-to/https.md#rate-limits-and-retries
     orchestra.dev/dns-test:
-      where: Secret of a DNS zone
+      where: Secret of a zone
       by: you, or `orchestra certificate dns add`
       means: >-
         With `requested`, the cluster tests the zone's credentials, and replaces the value with `passed`, or with
@@ -81,6 +93,7 @@ sections:
       see: concepts/scheduling.md#start-order
     orchestra.dev/devices:
       where: Pod
+      per_container: true
       by: you
       means: >-
         The paths of the node's devices that the containers may use, such as `/dev/ttyUSB0`, separated by
@@ -88,11 +101,12 @@ sections:
       see: concepts/nodes.md#devices
     orchestra.dev/disabled:
       where: IngressClass
+      values: true false
       by: you
       means: With `"true"`, Orchestra serves none of the Ingresses of this class.
       see: how-to/ingress.md#other-controllers
     orchestra.dev/trusted-namespaces:
-      where: Ingress, and Traefik's Middleware, TLSOption or ServersTransport
+      where: Ingress, Middleware, TLSOption, ServersTransport
       by: you
       means: >-
         The other namespaces, separated by commas, whose routes may take requests from this Ingress's protected
@@ -100,14 +114,14 @@ sections:
         whose Ingresses may use it together with its Secrets.
       see: how-to/ingress.md#protected-paths
     orchestra.dev/sign-in:
-      where: Ingress or HTTPRoute
+      where: Ingress, HTTPRoute or GRPCRoute
       by: you
       means: >-
         Who may use the application, after signing in through the cluster's OpenID Connect provider: a list such as
         `group:family, user:ada@example.com`, or `any` for every user of the provider.
       see: how-to/protected-applications.md
     orchestra.dev/sign-in-ttl:
-      where: Ingress or HTTPRoute
+      where: Ingress, HTTPRoute or GRPCRoute
       by: you
       means: How long a user stays signed in to the application, from `10m` to `720h`. The default is `12h`.
       see: how-to/protected-applications.md#sessions
@@ -144,6 +158,7 @@ sections:
       see: how-to/docker-socket.md
     orchestra.dev/exclusive:
       where: Pod
+      values: true false
       by: you, or `orchestra compose`
       means: >-
         With `"true"`, the pod is not scheduled until the pods that it replaces have stopped. Those are the
@@ -166,7 +181,8 @@ sections:
         so that others can take them.
       see: reference/compose.md#stopped-containers
     orchestra.dev/exposure:
-      where: Service, Ingress, Gateway, its routes, a Pod or workload with hostPorts
+      where: Service, Ingress, Gateway, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, a Pod or workload with hostPorts
+      values: public private
       by: you, `orchestra exposure`, or `orchestra compose`
       means: >-
         `private`: its ports and host names answer only clients in private ranges, the LAN, the cluster and
@@ -242,6 +258,7 @@ sections:
       see: reference/addresses.md#change-a-range
     orchestra.dev/rebalance:
       where: Pod
+      values: true false
       by: you
       means: >-
         With `"false"`, the pod is never evicted by rebalancing, which spreads running pods over the nodes
@@ -268,6 +285,7 @@ sections:
       see: reference/kubectl.md#attached-output
     orchestra.dev/restart-requested:
       where: Pod
+      per_container: true
       by: you
       means: >-
         A new value restarts the pod's containers without replacing the pod. As
@@ -317,43 +335,44 @@ sections:
         `measured` and `reserved` volumes there. `unchecked`: no check.
       see: how-to/volumes.md#free-space
     orchestra.dev/backup:
-      where: PersistentVolumeClaim, PersistentVolume, Pod
+      where: annotation or label of a PersistentVolumeClaim, PersistentVolume, Pod
+      values: true false
       by: you
       means: >-
         `"true"` or `"false"`: whether backups save the volume, or the pod's writable host paths.
       see: how-to/backups.md#choose-what-is-saved
     orchestra.dev/backup-command:
-      where: Pod
+      where: annotation or label of a Pod
       by: you
       means: >-
         A command whose standard output each backup saves.
       see: how-to/backups.md#dumps
     orchestra.dev/backup-container:
-      where: Pod
+      where: annotation or label of a Pod
       by: you
       means: >-
         The container in which the dump command runs.
       see: reference/backups.md#host-paths-and-dumps
     orchestra.dev/backup-exclude:
-      where: PersistentVolumeClaim, PersistentVolume, Pod
+      where: annotation or label of a PersistentVolumeClaim, PersistentVolume, Pod
       by: you
       means: >-
         Patterns of the files that backups leave out of the volume, or of the pod's host paths.
       see: how-to/backups.md#choose-what-is-saved
     orchestra.dev/backup-paths:
-      where: Pod
+      where: annotation or label of a Pod
       by: you
       means: >-
         The pod's writable host paths that backups save.
       see: how-to/backups.md#choose-what-is-saved
     orchestra.dev/backup-skip-paths:
-      where: Pod
+      where: annotation or label of a Pod
       by: you
       means: >-
         The pod's host paths that backups leave out.
       see: how-to/backups.md#choose-what-is-saved
     orchestra.dev/backup-timeout:
-      where: Pod
+      where: annotation or label of a Pod
       by: you
       means: >-
         How long the dump command may take. The default is `1h`.
@@ -366,9 +385,11 @@ sections:
         requested size. The volume inherits the annotation.
       see: how-to/volumes.md#size
 - title: Labels that you set
+  form: label
   names:
     orchestra.dev/proxy:
       where: Node
+      values: true false
       by: you
       means: >-
         If any node has the value `true`, only such nodes run the proxy for Ingresses and Gateways. A node
@@ -387,6 +408,7 @@ sections:
         They keep a value that you have set.
       see: how-to/sites.md#correct-a-nodes-site
 - title: Labels that describe a node
+  form: label
   introduction: Use them in node selectors and node affinity.
   names:
     orchestra.dev/arch-variant:
@@ -516,6 +538,7 @@ sections:
         satisfied. The leader then removes the gate.
       see: concepts/scheduling.md#start-order
 - title: Annotations that Orchestra writes
+  form: annotation
   introduction: They hold the state of controllers. Read them, but do not edit them.
   names:
     orchestra.dev/agent-labels:
@@ -577,7 +600,7 @@ sections:
         How many shares of a UDPRoute's flows each endpoint of the slice gets. The traffic policy `Local` does not apply to such a slice.
       see: how-to/gateways.md#tls-tcp-and-udp-routes
     orchestra.dev/exposure-scope:
-      where: Service, Ingress, a Gateway's routes, a Pod or workload with hostPorts
+      where: Service, Ingress, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, a Pod or workload with hostPorts
       by: the masters
       means: >-
         What the cluster was when the object's ports or host names were created, so that a node that joins
@@ -616,7 +639,7 @@ sections:
         Earlier values of `orchestra.dev/load-balancer-pool`, while Services still have addresses from them.
       see: reference/addresses.md#change-a-range
     orchestra.dev/given:
-      where: the LoadBalancer Service of the built-in proxy
+      where: the Service of the built-in proxy
       by: the leader
       means: >-
         Lists which of this Service's settings (labels, annotations and the requested IP address) come from
@@ -642,6 +665,7 @@ sections:
       see: how-to/aggregation.md#when-a-server-is-unavailable
     orchestra.dev/long-lease:
       where: Pod, VolumeAttachment
+      values: true false
       by: the leader, or you
       means: >-
         With `"true"`, the pod stops when its node's long lease expires, and can then be replaced. Only pods
@@ -719,6 +743,7 @@ sections:
         while the workload is scaled to zero, they hold new connections until a pod is ready.
       see: how-to/scale-to-zero.md
 - title: Annotations that Orchestra writes on volumes
+  form: annotation
   introduction: Do not edit them, except to remove `orchestra.dev/found`.
   names:
     orchestra.dev/attached-volume:
@@ -848,6 +873,7 @@ sections:
         Counts the changes of the object, so that a node can correct a store that was restored from a backup.
       see: how-to/volumes.md#a-store-that-is-older-than-the-disks
 - title: Labels and annotations of Compose projects
+  form: annotation
   introduction: Here, a service is an entry of a Docker Compose file, and not a Kubernetes Service.
   names:
     orchestra.dev/compose-class:

@@ -88,13 +88,13 @@ class LookupCache:
         kv = await self._store.get(kind.key(namespace, name).encode())
         return self._decoder.decode(kind, kv) if kv else None
 
-    async def list_uncached(self, kind: Kind[ObjectT]) -> list[ObjectT]:
-        """Reads all objects of a cluster-scoped kind from the store. It adds no precondition.
+    async def list_uncached(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
+        """Reads all objects of a kind, or those in one namespace, from the store. It adds no precondition.
 
         Use this to decide on a warning for the client, such as "the IngressClass does not exist". With `get`,
         an outdated entry could cause a wrong warning, and retrying the write does not take a warning back.
         """
-        prefix = kind.key("", "").encode()
+        prefix = kind.key(namespace, "").encode()
         found = await self._store.range(Range(prefix, prefix_end(prefix)))
         return [self._decoder.decode(kind, kv) for kv in found.kvs]
 

@@ -38,6 +38,7 @@ from orchestra.store.objects.admission.plugins.bundled_kinds import BundledKindT
 from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimits
 from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
+from orchestra.store.objects.admission.plugins.own_names import OwnNames
 from orchestra.store.objects.admission.reviewing import ReviewDispatcher
 from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
 from orchestra.store.objects.allocators.node_ports import NodePortAllocator
@@ -123,6 +124,8 @@ class Writer:
                 ClusterLimits(store, decoder),
                 BundledKindTakeover(store, crd_cache.bundled_kind),
                 *plugins,
+                # A caller who may not write a name hears that first.
+                OwnNames(self._lookups, kinds),
             ),
             self._managers,
             self._lookups,

@@ -69,7 +69,7 @@ def test_pod_security_allows_neither_a_weight_nor_swap():
         ("memswap_limit: 1g", "warning", "it needs `mem_limit`"),
         ("cpuset: first", "error", "cpuset: must be a list of CPUs"),
         ("uts: host, domainname: example.org", "warning", "domainname: is not applied"),
-        ("post_start: [{command: a, user: root}, {command: b}]", "warning", "the same user"),
+        ("post_start: [{command: a, user: root}, {command: b}]", "error", "the same user"),
         ("pre_stop: [{command: a, user: 'a b'}]", "error", "user: must be USER or USER:GROUP"),
         ("network_mode: host, sysctls: {net.ipv4.ip_forward: 1}", "warning", "would change the whole node"),
         ("ipc: host, sysctls: {kernel.shmmax: 1}", "warning", "with `ipc: host`"),

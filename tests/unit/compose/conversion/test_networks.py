@@ -117,8 +117,8 @@ def test_a_member_of_a_pod_can_close_its_ports_but_not_open_them(
 def test_an_exposure_that_cannot_be_applied_is_reported() -> None:
     mistyped = run(service("x-orchestra: {exposure: lan}"), may_fail=True)
     assert "x-orchestra.exposure: must be public or private" in mistyped.notes("error")
-    on_host = run(service("network_mode: host, x-orchestra: {exposure: private}"))
-    assert "x-orchestra.exposure: does not close ports in the host's network" in on_host.notes("warning")
+    on_host = run(service("network_mode: host, x-orchestra: {exposure: private}"), may_fail=True)
+    assert "x-orchestra.exposure: cannot close ports in the host's network" in on_host.notes("error")
 
 
 NETWORKS = """

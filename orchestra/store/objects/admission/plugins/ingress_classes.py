@@ -6,6 +6,7 @@ installed.
 
 from typing import TYPE_CHECKING, Final
 
+from orchestra.objects.exposure.verdicts import EXPOSURE, PUBLIC
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS, NETWORK_POLICY, Kind
 from orchestra.objects.network.ingress_classes import (
     CLASS_ANNOTATION,
@@ -15,6 +16,7 @@ from orchestra.objects.network.ingress_classes import (
     is_default,
     served_names,
 )
+from orchestra.objects.own_names import RESTORER
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Request
 from orchestra.store.objects.admission.lookups import LookupPlugin
 
@@ -68,13 +70,7 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
             for message in messages_for_author(request.obj):
                 request.write_options.warn(message)
             return
-        from orchestra.objects.browser_sign_in.annotations import SIGN_IN, asks_for_sign_in
-
-        if asks_for_sign_in(request.obj.metadata.annotations):
-            request.write_options.warn(
-                f'Only Orchestra\'s own proxy enforces {SIGN_IN}. The controller of the class "{name}" '
-                "ignores it, and serves the application to everybody"
-            )
+        _refuse_unenforced(request, name)
         # A dry run gets no warning: the user may be applying the IngressClass together with the Ingress, and
         # a dry run does not store the class. The deprecated annotation needs no IngressClass.
         is_new_name = request.old is None or name != class_of(request.old)
@@ -116,3 +112,22 @@ class UnservedTraefikRoute(LookupPlugin["custom.CustomObject"]):
                 f"Orchestra does not serve {kind}s, and Traefik has no IngressClass here. Write "
                 f"{_REPLACEMENTS[kind]} instead, or install Traefik"
             )
+
+
+def _refuse_unenforced(request: "Request[networking.Ingress]", class_name: str) -> None:
+    """Refuses a protection that another controller's class would ignore. A stored one gets a warning."""
+    from orchestra.objects.browser_sign_in.annotations import SIGN_IN
+
+    annotations = request.obj.metadata.annotations
+    old = request.old
+    stored = old.metadata.annotations if old is not None and class_of(old) == class_name else {}
+    for key in (SIGN_IN, EXPOSURE):
+        if key not in annotations or annotations[key] == PUBLIC:
+            continue
+        why = (
+            f'Only Orchestra\'s own proxy enforces {key}. The controller of the class "{class_name}" '
+            "ignores it, and serves the application to everybody"
+        )
+        if stored.get(key) != annotations[key] and request.write_options.manager not in ("", RESTORER):
+            raise request.forbidden(f"{why}. Use the class {OWN_CLASS}, or remove the annotation")
+        request.write_options.warn(why)

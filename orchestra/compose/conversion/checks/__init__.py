@@ -1,0 +1,1 @@
+"""Checks of a whole project, which change no object."""

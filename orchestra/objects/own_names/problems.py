@@ -1,0 +1,126 @@
+"""Decides whether a name under `orchestra.dev/` has an effect where it is written, and if not, says why."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
+from orchestra.objects.codec.suggestions import nearest
+from orchestra.objects.exposure.defaults import host_ports
+from orchestra.objects.exposure.verdicts import EXPOSURE
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.own_names.catalog import WORKLOADS, Entry, catalog, entry_of
+from orchestra.objects.own_names.usages import Usage, pod_in, remove, usages_in
+from orchestra.objects.validation.violations import format_value
+
+_DOMAIN: Final = "orchestra.dev"
+# Each suggestion takes about a millisecond.
+_SUGGESTIONS_MAX: Final = 10
+
+
+def problems_in(obj: ApiObject, usages: Iterable[Usage]) -> Iterator[tuple[Usage, str]]:
+    """Yields those of an object's usages that have no effect, each with the reason."""
+    count = 0
+    for usage in sorted(usages):
+        if count >= _SUGGESTIONS_MAX and entry_of(usage.key) is None:
+            yield usage, "Orchestra has no such name"
+        elif why := (not _is_defaulted(obj, usage) and problem_of(usage)) or _problem_in_object(obj, usage):
+            count += 1
+            yield usage, why
+
+
+def drop_ineffective(obj: ApiObject) -> None:
+    """Removes the names that have no effect from a stored object's copy, so that it can be created again."""
+    for usage, _ in list(problems_in(obj, usages_in(obj))):
+        remove(obj, usage)
+
+
+def problem_of(usage: Usage) -> str:
+    """Returns what is wrong with a name, its place or its value, whatever else the object has, or ""."""
+    entry = entry_of(usage.key)
+    if entry is None:
+        meant = meant_name(usage.key)
+        advice = f'did you mean "{meant}"?' if meant else "see the manual's page Annotations and labels"
+        return f"Orchestra has no such name: {advice}"
+    if usage.form == "selector":
+        return "" if entry.kinds is None or "label" in entry.forms else f"no node has it: {_place_of(entry)}"
+    if not usage.kind:
+        return ""
+    if not entry.forms or not (entry.kinds is None or usage.kind in entry.kinds):
+        advice = _place_of(entry)
+        if usage.kind in WORKLOADS and entry.forms and "Pod" in (entry.kinds or ()):
+            advice += ", so put it into the pod template"
+        return f"it has no effect on the kind {usage.kind}: {advice}"
+    if entry.kinds is not None and usage.form not in entry.forms:
+        return f"it has no effect among the {usage.form}s: {_place_of(entry)}"
+    if entry.values and usage.value not in entry.values:
+        return f"must be {_listed(map(format_value, entry.values))}, not {format_value(usage.value)}"
+    return ""
+
+
+def meant_name(key: str) -> str:
+    """Returns the listed name that is most like an unknown key, or ""."""
+    domain, _, name = key.lower().rpartition("/")
+    if f"{domain}/" in catalog():
+        return f"{domain}/{name}"
+    if prefix := domain.removesuffix(_DOMAIN) if domain.endswith(f".{_DOMAIN}") else "":
+        prefixes = [each.removesuffix(f"{_DOMAIN}/") for each in catalog() if each.endswith("/")]
+        if similar := nearest(prefix, prefixes):
+            return f"{similar}{_DOMAIN}/{name}"
+    known = [each.partition("/")[2] for each in catalog() if not each.endswith("/")]
+    similar = nearest(name if domain else name.rpartition(".")[2], known)
+    return f"{_DOMAIN}/{similar}" if similar else ""
+
+
+def _place_of(entry: Entry) -> str:
+    if not entry.forms or not entry.kinds:
+        return f"it is only for: {entry.where}"
+    owners = (f"{kind} {name}".strip() for kind, name in entry.kinds.items())
+    article = "an" if entry.forms[0] == "annotation" else "a"
+    return f"it is {article} {_listed(entry.forms)} of {_listed(owners)}"
+
+
+def _listed(words: Iterable[str]) -> str:
+    *others, last = words
+    return f"{', '.join(others)} or {last}" if others else last
+
+
+def _is_defaulted(obj: ApiObject, usage: Usage) -> bool:
+    """Whether it is a label that a Job or a ReplicationController has taken from its template."""
+    pod = pod_in(obj) if usage.kind in ("Job", "ReplicationController") else None
+    return pod is not None and usage.path == "metadata.labels" and usage.key in pod.metadata.labels
+
+
+def _problem_in_object(obj: ApiObject, usage: Usage) -> str:
+    """Returns why the rest of the object keeps a name in its right place from working, or ""."""
+    if usage.key == EXPOSURE and usage.kind in ("Pod", *WORKLOADS):
+        return _exposure_problem(obj, usage)
+    if usage.path != "metadata.annotations":
+        return ""
+    entry = entry_of(usage.key)
+    only = entry.kinds.get(usage.kind) if entry and entry.kinds else ""
+    if only and only != obj.metadata.name:
+        return f"it has an effect only on the {usage.kind} {only}"
+    annotations = obj.metadata.annotations
+    if usage.key in (SIGN_IN, SIGN_IN_TTL):
+        # The duration's mistakes are reported at its own key.
+        keys = (SIGN_IN,) if usage.key == SIGN_IN else (SIGN_IN, SIGN_IN_TTL)
+        try:
+            read_sign_in({key: annotations[key] for key in keys if key in annotations})
+        except CannotProtect as error:
+            return str(error)
+    return ""
+
+
+def _exposure_problem(obj: ApiObject, usage: Usage) -> str:
+    if usage.path == "spec.jobTemplate.metadata.annotations":
+        return "it has no effect on a CronJob's Jobs: put it on the CronJob itself"
+    pod = pod_in(obj)
+    # The pods of a workload get its choice, even those from an earlier template.
+    is_controlled_pod = kind_of(obj).kind == "Pod" and any(
+        each.controller for each in obj.metadata.ownerReferences
+    )
+    if pod is None or is_controlled_pod or any(host_ports(pod.spec)):
+        return ""
+    if pod.spec.hostNetwork:
+        return "it closes only the ports that the containers declare, and they declare none"
+    return "it has no effect without a hostPort: put it on the Service or the Ingress"
