@@ -238,13 +238,13 @@ async def test_only_a_cluster_admin_writes_a_slice_in_the_name_of_another_namesp
     await master.owner.create(discovery.EndpointSlice(metadata=metadata, addressType="IPv4"))
 
 
-async def test_a_role_without_the_rights_for_parts_of_a_claims_status_works_with_a_warning(master):
-    async def warnings(status):
+async def test_each_part_of_a_claims_status_needs_its_own_right(master):
+    async def refusal(status):
         patch = json.dumps({"status": status})
         code, _, err = await master.run(
             f"patch resourceclaim c --subresource status --type merge -p '{patch}' --as ada"
         )
-        assert code == 0, err
+        assert bool(code) == bool(err), err
         return err
 
     async def grant(name, verb, resource, *names):
@@ -259,14 +259,18 @@ async def test_a_role_without_the_rights_for_parts_of_a_claims_status_works_with
     await grant("status", "patch", "resourceclaims/status")
     device = {"driver": "a.example.com", "pool": "p", "device": "d"}
     allocation = {"devices": {"results": [{"request": "r0", **device}]}}
-    assert "resourceclaims/binding" in await warnings({"allocation": allocation})
+    assert 'requires resource="resourceclaims/binding"' in await refusal({"allocation": allocation})
+    await grant("binding", "patch", "resourceclaims/binding")
+    assert await refusal({"allocation": allocation}) == ""
     await grant("other", "arbitrary-node:patch", "resourceclaims/driver", "b.example.com")
     await grant("local", "associated-node:patch", "resourceclaims/driver")
-    assert "arbitrary-node:patch on resourceclaims/driver" in await warnings({"devices": [device]})
+    denied = 'cannot arbitrary-node:patch resource "resourceclaims/driver"'
+    assert denied in await refusal({"devices": [device]})
     await grant("own", "arbitrary-node:patch", "resourceclaims/driver", "a.example.com")
-    assert await warnings({"devices": []}) == ""
-    await grant("binding", "patch", "resourceclaims/binding")
-    assert await warnings({"allocation": None}) == ""
+    assert await refusal({"devices": [device]}) == ""
+    await master.good("delete clusterrolebinding own")
+    assert denied in await refusal({"devices": []})
+    assert await refusal({"allocation": None, "devices": []}) == ""
 
 
 async def test_a_dry_run_counts_on_a_planned_role_and_gives_no_rights(master, tmp_path):

@@ -11,7 +11,7 @@ from itertools import islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from orchestra.base.errors import Forbidden, forbidden, not_found
+from orchestra.base.errors import Forbidden, forbidden, invalid, not_found
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.copying import copy_of
@@ -444,7 +444,7 @@ class GatewaySlices(_CallerPlugin):
 
 
 class ClaimStatusRights(_CallerPlugin):
-    """Warns a scheduler or a driver that lacks resourceclaims/binding or resourceclaims/driver."""
+    """Refuses a scheduler or a driver that lacks resourceclaims/binding or resourceclaims/driver."""
 
     kinds = (RESOURCE_CLAIM,)
     operations = (UPDATE,)
@@ -454,9 +454,10 @@ class ClaimStatusRights(_CallerPlugin):
         from orchestra.security.access.admission.resource_claims import needed_rights
 
         caller = CALLER.get()
-        for options, warning in needed_rights(caller.user, request.obj, request.existing):
+        verb = "patch" if caller.verb == "patch" else "update"
+        for options, violation in needed_rights(caller.user, verb, request.obj, request.existing):
             if not any([await caller.may(each) for each in options]):
-                caller.warn(warning)
+                raise invalid(RESOURCE_CLAIM.kind, request.name, [violation])
 
 
 class OutOfRangeAddressWarning(_CallerPlugin):
