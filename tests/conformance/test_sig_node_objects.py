@@ -6,7 +6,15 @@ from typing import Any
 import pytest
 
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.objects.kinds import CONFIG_MAP, POD, POD_TEMPLATE, RESOURCE_CLAIM, RUNTIME_CLASS, SECRET
+from orchestra.objects.kinds import (
+    CONFIG_MAP,
+    EVENT,
+    POD,
+    POD_TEMPLATE,
+    RESOURCE_CLAIM,
+    RUNTIME_CLASS,
+    SECRET,
+)
 from tests.conformance.place import SLEEP, Manifest, Place, container, is_running, names, pod, template
 from tests.conformance.verbs import copies, every_verb, status_verbs
 
@@ -159,6 +167,19 @@ async def test_runtime_class_without_overhead(place: Place) -> None:
     created = await place.create(pod("p", runtimeClassName=name))
     assert not created.spec.overhead
     await place.until(POD, "p", is_running)
+    await place.delete(RUNTIME_CLASS, name)
+
+
+@pytest.mark.beyond
+async def test_runtime_class_with_an_unconfigured_handler(place: Place) -> None:
+    """The pod is scheduled, and its node does not start it."""
+    name = (await place.create(runtime_class(place, handler="edera"))).metadata.name
+    async with place.watching(EVENT) as seen:
+        await place.create(pod("p", runtimeClassName=name))
+        said = await seen.until("ADDED", lambda event: event.reason == "FailedCreatePodSandBox")
+    assert 'no runtime for "edera" is configured' in said.message
+    waiting = await place.until(POD, "p", lambda found: found.status.containerStatuses)
+    assert waiting.status.phase == "Pending"
     await place.delete(RUNTIME_CLASS, name)
 
 

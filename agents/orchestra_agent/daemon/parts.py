@@ -218,6 +218,7 @@ class AgentParts:
             pod_resized=self.allocatable.retry_resizes,
             wait_for_lease=lease.wait_until_held,
             wait_for_long_lease=self._wait_for_long_lease,
+            runtime_handler=self.api.runtime_handler,
             address_assigned=self.address.assigned,
             tokens=self.tokens,
             devices=self.devices,

@@ -15,6 +15,8 @@ from orchestra_agent.masters.session.master_session import MasterSession
 if TYPE_CHECKING:
     from orchestra.client import Client
 
+_API_SECONDS = 10
+
 
 class NodeApi:
     """Holds the node's API client, and replaces it when the credentials or the masters change."""
@@ -25,6 +27,13 @@ class NodeApi:
         self._client: Client | None = None
         # The addresses and the credentials with which `_client` was created.
         self._made_with: tuple[frozenset[str], Tls | None] | None = None
+
+    async def runtime_handler(self, class_name: str) -> str:
+        """Returns the handler of a RuntimeClass. Raises: ApiError."""
+        client = await self.client()
+        from orchestra.objects.kinds import RUNTIME_CLASS
+
+        return (await client.get(RUNTIME_CLASS, "", class_name, timeout=_API_SECONDS)).handler
 
     async def client(self) -> "Client":
         """Returns the current client. Do not keep it: ask again for each call.

@@ -59,6 +59,11 @@ def host_uid() -> int:
     return agent_namespace.user or os.geteuid()
 
 
+def host_gid() -> int:
+    """Returns this process's gid on its machine. The first range of a namespace's gid map has it."""
+    return int(agent_namespace.maps.splitlines()[1].split()[1]) if agent_namespace.maps else os.getegid()
+
+
 def is_container_root() -> bool:
     """Whether the agent was started as root of a user namespace, as in a system container."""
     return host_uid() == 0 and not syscalls.is_host_root()

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.actor import OnDemand
 from orchestra.base.clock import Clock
+from orchestra.base.errors import not_found
 from orchestra.objects.pods.isolation import NAMESPACES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -68,6 +69,10 @@ async def _do_nothing(*_: object) -> None:
     return
 
 
+async def _no_runtime_class(name: str) -> str:
+    raise not_found("runtimeclasses.node.k8s.io", name)
+
+
 def _unlimited(uid: str) -> NodeResources:
     return NodeResources()
 
@@ -104,6 +109,8 @@ class WorkerContext:
     wait_for_lease: Callable[[], Awaitable[None]] = _do_nothing
     # Waits until the node's long lease covers the pod with this uid.
     wait_for_long_lease: Callable[[str], Awaitable[None]] = lambda uid: _do_nothing()
+    # Returns the handler of the RuntimeClass with a name. Raises: ApiError.
+    runtime_handler: Callable[[str], Awaitable[str]] = _no_runtime_class
     # Set while the node's IP address is assigned to one of the machine's network interfaces.
     address_assigned: asyncio.Event = field(default_factory=_already_set_event)
     tokens: NodeTokens = field(default_factory=NodeTokens)

@@ -66,6 +66,9 @@ CONFINED = "orchestra.dev/pod-security"
 # The handlers of NVIDIA's container runtime. For a pod whose RuntimeClass has one of these names, the agent
 # turns the variable NVIDIA_VISIBLE_DEVICES into CDI devices.
 NVIDIA_HANDLERS = ("nvidia", "nvidia-cdi", "nvidia-legacy")
+# The handlers of RuntimeClasses that nodes run: Orchestra's runtime and its two modes, OCI runtimes that are
+# not sandboxed, and NVIDIA's.
+RUNTIME_HANDLERS = ("orchestra", "host", "namespaces", "runc", "crun", "youki", *NVIDIA_HANDLERS)
 # Sysctls that are namespaced, and harmless to other pods. Source: Kubernetes, "Safe and Unsafe Sysctls".
 SAFE_SYSCTLS = frozenset((
     "kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net.ipv4.ip_local_reserved_ports",

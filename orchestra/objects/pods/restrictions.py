@@ -10,6 +10,9 @@ from orchestra.pb import core
 
 # The prefix of the deprecated annotation for an AppArmor profile. A container's name follows it.
 APP_ARMOR_ANNOTATION_PREFIX = "container.apparmor.security.beta.kubernetes.io/"
+# The prefix of a container's seccomp annotation. The container's name follows it.
+CONTAINER_SECCOMP_PREFIX = "container.seccomp.security.alpha.kubernetes.io/"
+POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 _PROFILE_TYPE_BY_ANNOTATION_VALUE = {"runtime/default": "RuntimeDefault", "unconfined": "Unconfined"}
 _BANDWIDTH_ANNOTATIONS = ("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")
 _MULTUS_ANNOTATIONS = ("k8s.v1.cni.cncf.io/networks", "v1.multus-cni.io/default-network")
@@ -38,6 +41,21 @@ def apparmor_of(pod: core.Pod, container: core.Container) -> core.AppArmorProfil
     if annotated in _PROFILE_TYPE_BY_ANNOTATION_VALUE:
         return core.AppArmorProfile(type=_PROFILE_TYPE_BY_ANNOTATION_VALUE[annotated])
     return pod.spec.securityContext.appArmorProfile
+
+
+def seccomp_of(pod: core.Pod, container: core.Container) -> core.SeccompProfile:
+    """Returns a container's effective seccomp profile, whose type is "" if there is none.
+
+    A deprecated annotation counts only without a field. It can only restrict, as Pod Security ignores it.
+    """
+    for context in (container.securityContext, pod.spec.securityContext):
+        if context.HasField("seccompProfile"):
+            return context.seccompProfile
+    annotations = pod.metadata.annotations
+    annotated = annotations.get(CONTAINER_SECCOMP_PREFIX + container.name, annotations.get(POD_SECCOMP, ""))
+    if annotated.startswith("localhost/"):
+        return core.SeccompProfile(type="Localhost", localhostProfile=annotated.removeprefix("localhost/"))
+    return core.SeccompProfile(type="RuntimeDefault" if annotated.endswith("/default") else "")
 
 
 def needs_apparmor(pod: core.Pod, container: core.Container) -> bool:
@@ -81,6 +99,16 @@ def ignored_in_container(container: core.Container) -> Iterator[tuple[str, str]]
         ):
             if restricts:
                 yield f"securityContext.{field}", "it is ignored: the container is privileged"
+
+
+def needs_selinux_label(spec: core.PodSpec) -> bool:
+    """Whether a container of the pod asks for an SELinux label that confines it."""
+    contexts = (each.securityContext for each in (*spec.initContainers, *spec.containers))
+    labels = (
+        (each if each.HasField("seLinuxOptions") else spec.securityContext).seLinuxOptions
+        for each in contexts
+    )
+    return any(_has_selinux_label(each) and each.type not in ("spc_t", "unconfined_t") for each in labels)
 
 
 def _has_selinux_label(options: core.SELinuxOptions) -> bool:

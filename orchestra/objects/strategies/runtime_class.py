@@ -70,7 +70,7 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
             yield Violation("scheduling.nodeSelector", WARNING_BY_DEPRECATED_LABEL[key])
         if warning := handler_warning(obj.handler):
             yield Violation("handler", warning)
-        # Agents do not read RuntimeClasses. They know only the name in the pod.
+        # Agents choose devices by the name in the pod.
         if obj.handler in NVIDIA_HANDLERS and obj.metadata.name not in NVIDIA_HANDLERS:
             why = f'this class gives its pods no GPUs through NVIDIA_VISIBLE_DEVICES: name it "{obj.handler}"'
             yield Violation("metadata.name", why)

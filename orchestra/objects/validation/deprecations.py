@@ -7,8 +7,11 @@ from collections.abc import Iterable, Iterator
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
-from orchestra.objects.validation.pod.known_annotations import CONTAINER_SECCOMP_PREFIX, POD_SECCOMP
+from orchestra.objects.pods.restrictions import (
+    APP_ARMOR_ANNOTATION_PREFIX,
+    CONTAINER_SECCOMP_PREFIX,
+    POD_SECCOMP,
+)
 from orchestra.pb import core, meta
 
 WARNING_BY_DEPRECATED_LABEL = {

@@ -9,8 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from orchestra.objects.pods import restrictions
-from orchestra.objects.pods.isolation import NAMESPACES
-from orchestra.objects.pods.static_pods import is_static
+from orchestra.objects.pods.isolation import NAMESPACES, RUNTIME_HANDLERS
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.runtime.contract import DEFAULT_APPARMOR_PROFILE, ContainerSpec, UnsupportedFeatures
@@ -77,9 +76,7 @@ def ignored_fields(
     return list(dict.fromkeys(f"{field}: {explanation}" for field, explanation in ignored))
 
 
-def ignored_user_settings(
-    pod: core.Pod, container: core.Container, spec: ContainerSpec, *, has_users: bool
-) -> Iterator[str]:
+def ignored_user_settings(pod: core.Pod, *, has_users: bool) -> Iterator[str]:
     """Yields a warning for each ignored setting about users and groups.
 
     `has_users` tells whether the pod really has a user namespace. A pod with `hostUsers: false` lacks one if
@@ -87,12 +84,29 @@ def ignored_user_settings(
     """
     if restrictions.has_user_namespace(pod.spec) and not has_users:
         yield "hostUsers: it is ignored, because an earlier release has started the pod: replace it"
-    has_group = any(
-        each.HasField("runAsGroup") for each in (container.securityContext, pod.spec.securityContext)
-    )
-    # The runtime's spec has no group if the agent does not run as root and so cannot set one.
-    if has_group and spec.security is not None and spec.security.group is None:
-        yield "runAsGroup: it is ignored: the container keeps the groups of the agent's ordinary user"
+
+
+def require_group(pod: core.Pod, container: core.Container, spec: ContainerSpec, agent_gid: int) -> None:
+    """Raises SecurityFailure if a container would get a rootless agent's group in place of its runAsGroup."""
+    contexts = container.securityContext, pod.spec.securityContext
+    wanted = next((each.runAsGroup for each in contexts if each.HasField("runAsGroup")), agent_gid)
+    if spec.security is not None and spec.security.group is None and wanted != agent_gid:
+        raise SecurityFailure(
+            f"cannot apply runAsGroup {wanted}: a container of the agent's own user has the group {agent_gid}"
+        )
+
+
+def why_no_sandbox(pod: core.Pod, handler: str, *, enforces_selinux: bool) -> str:
+    """Returns why this node cannot confine a pod as it asks, or "". `handler` is that of its RuntimeClass."""
+    if handler and handler not in RUNTIME_HANDLERS:
+        return (
+            f'Failed to create pod sandbox: no runtime for "{handler}" is configured: use a RuntimeClass '
+            f"with one of the handlers {', '.join(RUNTIME_HANDLERS)}"
+        )
+    # Without SELinux, Kubernetes ignores the label too.
+    if enforces_selinux and restrictions.needs_selinux_label(pod.spec):
+        return "Failed to create pod sandbox: nodes give containers no SELinux label: remove seLinuxOptions"
+    return ""
 
 
 def _ignored_here(
@@ -101,8 +115,6 @@ def _ignored_here(
     """Yields (field, explanation) for each field that is ignored only on this node or for this pod."""
     if unsupported.apparmor and restrictions.needs_apparmor(pod, container):
         yield "appArmorProfile", f"it is ignored: {unsupported.apparmor}"
-    if pod.spec.runtimeClassName and is_static(pod):
-        yield "runtimeClassName", "it is ignored: a static pod has the node's own runtime"
     if isolation == NAMESPACES:
         return
     # "Default" asks for parts of /proc to be masked, which takes mounts.

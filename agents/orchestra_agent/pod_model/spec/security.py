@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
 from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, is_confined
+from orchestra.objects.pods.restrictions import seccomp_of
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.runtime.contract import Security
@@ -113,7 +114,7 @@ def security_of(
         new_privileges=privileged or allows_privilege_escalation,
         read_only=container_context.readOnlyRootFilesystem,
         unmasked=privileged or container_context.procMount == "Unmasked",
-        seccomp=UNCONFINED if privileged else _seccomp(container_context, pod_context, default_seccomp),
+        seccomp=UNCONFINED if privileged else _seccomp(pod, container, default_seccomp),
         devices=_devices(pod, container),
         image_user=image_user,
         # A confined container without an image sees only the node's programs and libraries, not its other
@@ -168,18 +169,12 @@ def _effective_field(
     return None
 
 
-def _seccomp(
-    container_context: core.SecurityContext, pod_context: core.PodSecurityContext, default: str
-) -> str:
+def _seccomp(pod: core.Pod, container: core.Container, default: str) -> str:
     """Returns the value of `Security.seccomp`, which is `default` if the manifest chooses no profile.
 
     The path of a Localhost profile is relative to the agent's data directory.
     """
-    profile = (
-        container_context.seccompProfile
-        if container_context.HasField("seccompProfile")
-        else pod_context.seccompProfile
-    )
+    profile = seccomp_of(pod, container)
     if profile.type == "Unconfined":
         return UNCONFINED
     if profile.type != "Localhost":

@@ -26,6 +26,7 @@ from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ImageFailure
+from orchestra_agent.node import user_ids
 from orchestra_agent.node.limit_support import not_enforced, why_not_enforced
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.node.tree_removal import remove_tree
@@ -40,6 +41,7 @@ from orchestra_agent.pod_model.spec.image_settings import expects_port_variables
 from orchestra_agent.pod_model.spec.restrictions import (
     ignored_fields,
     ignored_user_settings,
+    require_group,
     with_apparmor_profile,
 )
 from orchestra_agent.pod_model.spec.security import SecurityFailure
@@ -264,6 +266,7 @@ class ContainerRunner:
             spec = await asyncio.to_thread(docker.complete, spec, context.runtime.spawner_root)
             for message in docker.warnings:
                 self._record(instruction.container, "Warning", "FieldIgnored", message)
+        require_group(self.pod, container, spec, user_ids.host_gid())
         spec = with_apparmor_profile(
             spec, self.pod, container, context.runtime.isolation, context.runtime.unsupported
         )
@@ -355,9 +358,7 @@ class ContainerRunner:
         # A pod may ask for a user namespace and not get one. If it gets one, the file `user_ids` in the pod's
         # directory records the namespace's first host uid.
         is_in_user_namespace = has_user_namespace(self.pod.spec) and self._directory.user_ids.exists()
-        ignored += ignored_user_settings(
-            self.pod, self.manifest_of(container), spec, has_users=is_in_user_namespace
-        )
+        ignored += ignored_user_settings(self.pod, has_users=is_in_user_namespace)
         warnings = [("PortNotTold", port_warning), *(("FieldIgnored", each) for each in ignored)]
         # A VOLUME that the image declares can hide a part of a persistent volume's mount.
         covered = hidden_volume_warnings(self.pod, self.manifest_of(container), image_volumes)

@@ -1,7 +1,7 @@
 """Admission of new pods by RuntimeClass: sets their overhead, node selector and tolerations.
 
-Nodes run every pod with Orchestra's built-in container runtime, whatever the class's handler is. So a pod is
-rejected if its handler promises stronger isolation than that runtime gives.
+Nodes have only Orchestra's built-in container runtime. As in Kubernetes, a pod with another handler is
+scheduled, and its node does not start it. A pod for a well-known sandbox is rejected at once.
 
 Source: Kubernetes' plugin/pkg/admission/runtimeclass.
 """
@@ -10,14 +10,10 @@ from collections.abc import Mapping
 
 from orchestra.base.errors import Forbidden, forbidden
 from orchestra.objects.kinds import POD
-from orchestra.objects.pods.isolation import NVIDIA_HANDLERS
+from orchestra.objects.pods.isolation import RUNTIME_HANDLERS
 from orchestra.objects.quantity import parse_quantity
 from orchestra.pb import core, meta, node
 
-# Handlers that need no warning: Orchestra's runtime ("orchestra"), its two modes ("host" runs plain
-# processes, "namespaces" isolates them in Linux namespaces), OCI runtimes that are not sandboxed, and
-# NVIDIA's.
-_SUPPORTED_HANDLERS = ("crun", "host", "namespaces", "orchestra", "runc", "youki", *NVIDIA_HANDLERS)
 # Substrings that identify sandboxed runtimes, which give a pod its own kernel or virtual machine.
 _SANDBOX_MARKERS = ("firecracker", "gvisor", "kata", "krun", "runsc")
 
@@ -27,9 +23,9 @@ def handler_warning(handler: str) -> str:
 
     A client gets the warning when it writes such a class, or creates a pod that names it.
     """
-    if handler in _SUPPORTED_HANDLERS:
+    if handler in RUNTIME_HANDLERS:
         return ""
-    consequence = "are refused" if _is_sandbox(handler) else "run like any others"
+    consequence = "are refused" if _is_sandbox(handler) else "do not start"
     return f'no node has the runtime handler "{handler}": the pods of this class {consequence}'
 
 

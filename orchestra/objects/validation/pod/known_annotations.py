@@ -8,14 +8,15 @@ import re
 from collections.abc import Mapping
 
 from orchestra.objects import names
-from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
+from orchestra.objects.pods.restrictions import (
+    APP_ARMOR_ANNOTATION_PREFIX,
+    CONTAINER_SECCOMP_PREFIX,
+    POD_SECCOMP,
+)
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
 MIRROR = "kubernetes.io/config.mirror"
-# The prefix of a container's seccomp annotation. The container's name follows it.
-CONTAINER_SECCOMP_PREFIX = "container.seccomp.security.alpha.kubernetes.io/"
-POD_SECCOMP = "seccomp.security.alpha.kubernetes.io/pod"
 _DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 _INTEGER = re.compile(r"0|-[0-9]{1,10}|[1-9][0-9]{0,9}")
 _LOCALHOST = "localhost/"

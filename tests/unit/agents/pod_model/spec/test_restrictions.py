@@ -1,21 +1,28 @@
 """Each field that restricts a pod acts, or the pod is refused or warned of."""
 
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
 
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.generic.validation import warnings_of
-from orchestra.objects.pods.restrictions import APP_ARMOR_ANNOTATION_PREFIX
+from orchestra.objects.pods.restrictions import (
+    APP_ARMOR_ANNOTATION_PREFIX,
+    CONTAINER_SECCOMP_PREFIX,
+    POD_SECCOMP,
+)
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.plans import container_of
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.restrictions import (
     ignored_fields,
     ignored_user_settings,
+    require_group,
+    why_no_sandbox,
     with_apparmor_profile,
 )
-from orchestra_agent.pod_model.spec.security import SecurityFailure, security_of
+from orchestra_agent.pod_model.spec.security import RUNTIME_DEFAULT, SecurityFailure, security_of
 from orchestra_agent.runtime.contract import (
     DEFAULT_APPARMOR_PROFILE,
     ContainerSpec,
@@ -152,23 +159,58 @@ def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
     )  # fmt: skip
 
 
+def test_a_missing_user_namespace_is_named() -> None:
+    assert not list(ignored_user_settings(pod(hostUsers=False), has_users=True))
+    (said,) = ignored_user_settings(pod(hostUsers=False), has_users=False)
+    assert said.startswith("hostUsers: ")
+
+
 @pytest.mark.parametrize(
-    ("made", "agent", "has_users", "fields"),
+    ("own", "agent", "starts"),
     [
-        (pod(hostUsers=False), 0, True, []),
-        (pod(hostUsers=False), 0, False, ["hostUsers"]),
-        (pod({"runAsUser": 1000, "runAsGroup": 5}), 0, False, []),
-        (pod({"runAsUser": 1000, "runAsGroup": 5}), 1000, False, ["runAsGroup"]),
-        (pod({"runAsUser": 1000}), 1000, False, []),
+        ({"runAsUser": 1000, "runAsGroup": 5}, 0, True),
+        ({"runAsUser": 1000, "runAsGroup": 5}, 1000, False),
+        ({"runAsUser": 1000, "runAsGroup": 1000}, 1000, True),
+        ({"runAsUser": 1000}, 1000, True),
     ],
 )
-def test_ids_that_do_not_act_are_named(
-    made: core.Pod, agent: int, has_users: bool, fields: list[str]
-) -> None:
+def test_a_container_gets_its_group_or_does_not_start(own: Any, agent: int, starts: bool) -> None:
+    made = pod(own)
     container = made.spec.containers[0]
     spec = ContainerSpec("p/c/1", "p", ["true"], {}, "/", "log", security=security_of(made, container, agent))
-    said = ignored_user_settings(made, container, spec, has_users=has_users)
-    assert [each.partition(":")[0] for each in said] == fields
+    with nullcontext() if starts else pytest.raises(SecurityFailure, match="cannot apply runAsGroup 5"):
+        require_group(made, container, spec, agent)
+
+
+@pytest.mark.parametrize(
+    ("made", "handler", "enforces_selinux", "why"),
+    [
+        (pod(), "", True, ""),
+        (pod(), "runc", False, ""),
+        (pod(), "edera", False, 'no runtime for "edera" is configured'),
+        (pod(LABEL), "", False, ""),
+        (pod(LABEL), "", True, "no SELinux label"),
+        (pod(securityContext=LABEL), "", True, "no SELinux label"),
+        (pod({"seLinuxOptions": {"type": "spc_t", "level": "s0"}}, securityContext=LABEL), "", True, ""),
+    ],
+)
+def test_a_pod_gets_no_weaker_sandbox(made: core.Pod, handler: str, enforces_selinux: bool, why: str) -> None:
+    said = why_no_sandbox(made, handler, enforces_selinux=enforces_selinux)
+    assert why in said if why else not said
+
+
+@pytest.mark.parametrize(
+    ("value", "of_image", "expected"),
+    [
+        ("runtime/default", True, RUNTIME_DEFAULT),
+        ("localhost/mine.json", True, "seccomp/mine.json"),
+        ("unconfined", False, RUNTIME_DEFAULT),
+    ],
+)
+@pytest.mark.parametrize("key", [POD_SECCOMP, CONTAINER_SECCOMP_PREFIX + "c"])
+def test_a_seccomp_annotation_only_restricts(key: str, value: str, of_image: bool, expected: str) -> None:
+    made = pod(annotations={key: value})
+    assert security_of(made, made.spec.containers[0], 0, of_image=of_image).seccomp == expected
 
 
 def test_a_pod_for_windows_is_refused() -> None:

@@ -88,7 +88,7 @@ def test_an_overhead_without_a_class_is_refused() -> None:
 
 @pytest.mark.parametrize(
     ("handler", "fate"),
-    [("runc", ""), ("spin", "run like any others"), ("runsc", "are refused"), ("kata-qemu", "are refused")],
+    [("runc", ""), ("spin", "do not start"), ("runsc", "are refused"), ("kata-qemu", "are refused")],
 )
 def test_a_handler_that_no_node_has_is_not_passed_over(handler: str, fate: str) -> None:
     found = node.RuntimeClass(metadata={"name": "fast"}, handler=handler)
