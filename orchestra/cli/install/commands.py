@@ -249,7 +249,7 @@ async def _remove_leftovers(session: Session, progress: FleetProgress, machine: 
         refuse_foreign_data(AGENT, DATA_DIRS[AGENT])
         await _confirm(session, progress, f"This deletes the persistent volumes in {folder}.")
         await removal.delete_volumes(machine, DATA_DIRS[AGENT])
-    if machine.installed.release:
+    if machine.installed.release or machine.firewall_record:
         await removal.uninstall(machine, delete_data=False)
     session.print_line("Orchestra is not installed on this machine.")
     _report_volumes(session, folder)

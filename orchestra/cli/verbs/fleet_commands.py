@@ -19,7 +19,7 @@ from orchestra.cli.session import Session
 from orchestra.cli.verbs.fleet_setup import backup_to_restore, connect_to_fleet, load_fleet
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
-from orchestra.hosts.fleet import removal
+from orchestra.hosts.fleet import firewalls, removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
@@ -101,8 +101,15 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
             restore,
             hosts_in_file,
             wants_mirrors=options.mirrored or (restore is not None and restore.has_mirrored_volumes),
+            is_dry_run=options.dry_run,
         )
-        await launch.check(masters, fix=options.fix and not options.dry_run)
+        try:
+            await launch.check(masters, fix=options.fix and not options.dry_run)
+        except OrchestraError:
+            # These hosts are not saved, so no later `fleet reset` would find their rules.
+            if not options.dry_run:
+                await firewalls.shut_out_departed(fleet)
+            raise
         if options.dry_run:
             await launch.describe()
             return _check_no_host_failed(fleet.remotes)
@@ -113,6 +120,7 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         )
         if await launch.install():
             await launch.check_hosts()
+        await firewalls.shut_out_departed(fleet)
         admin_name = await saved.write_context(fleet, use=True)
         await _warn_of_unlisted_machines(fleet)
         backup_state = await fleet.cluster.backup_state() if restore else "unknown"
@@ -329,6 +337,7 @@ async def remove(session: Session) -> int:
                 saved.save([each.host for each in fleet.remotes])
                 # Uninstalling this machine itself has removed the context, which still has a use.
                 await saved.write_context(fleet, use=remote.host.is_local)
+        await firewalls.shut_out_departed(fleet)
     return _check_no_host_failed(remotes)
 
 

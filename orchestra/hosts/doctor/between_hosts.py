@@ -8,15 +8,19 @@ ones to `blocked_port_findings`. Hosts are identified by their index in the list
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from ipaddress import IPv4Address
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.hosts.doctor.clocks import clock_skew_findings, median_offset
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.doctor.firewalls import open_port_fix, open_port_remedy
+from orchestra.hosts.doctor.firewalls import close_port_command, open_port_remedy, saving_firewalls
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
-from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.hosts.services.layout import AGENT, FIREWALL_RECORD, MASTER
 from orchestra.objects.findings.cluster import DUPLICATE_MACHINE_ID_REMEDY
 from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.network.sites import is_public
+
+# Creates the record of `firewall_rules.py`. The next examination begins by adding the rules.
+_MANAGE_FIREWALL: Final = f'f={FIREWALL_RECORD}; mkdir -p "${{f%/*}}" && {{ [ -s $f ] || echo >$f; }}'
 
 
 class ExaminedHost(NamedTuple):
@@ -31,6 +35,10 @@ class ExaminedHost(NamedTuple):
     site: int = 0
     # The public address at which other sites reach its master without the mesh, or "".
     master_address: str = ""
+    # The public IP address or DNS name that NAT maps to the machine, or "".
+    public_host: str = ""
+    # Whether the fleet keeps rules for its machines in the host's firewall.
+    has_managed_firewall: bool = False
 
 
 class ProbePath(NamedTuple):
@@ -127,12 +135,46 @@ def blocked_port_findings(
         if not is_fatal:
             problem += " once nodes are on different networks"
         remedy = open_port_remedy(host.facts.firewalls, port)
-        fix = open_port_fix(host.facts.firewalls, port)
+        # The address of another site's router is unknown, and may change.
+        has_known_caller = any(
+            each.site == host.site or each.public_host or is_public(each.address) for each in callers
+        )
+        fix = _firewall_fix(host) if has_known_caller else ""
         # If the inventory's address is not one of the machine's own, the firewall is not the cause.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"
             fix = ""
         yield index, Finding(problem, remedy, is_fatal, fix=fix)
+
+
+def _firewall_fix(host: ExaminedHost) -> str:
+    return (
+        _MANAGE_FIREWALL if saving_firewalls(host.facts.firewalls) and not host.has_managed_firewall else ""
+    )
+
+
+def public_port_findings(hosts: Sequence[ExaminedHost]) -> Iterator[tuple[int, Finding]]:
+    """Yields a finding for each host whose ufw or firewalld opens an internal port to everybody.
+
+    The fix adds only the rules that take its place. The rule itself may be the owner's.
+    """
+    for index, host in enumerate(hosts):
+        purpose = host.purpose
+        # Masters behind NAT need the peer port of a master with a public address.
+        needed = (purpose.api_port, purpose.peer_port) if host.master_address else (purpose.api_port,)
+        internal = [port for port in purpose.ports_for_other_machines if port not in needed]
+        for owner in saving_firewalls(host.facts.firewalls):
+            public = {
+                port for each in host.facts.firewalls if each.owner == owner for port in each.public_ports
+            }
+            if ports := [port for port in internal if port.number in public]:
+                command = " && ".join(close_port_command(owner, port) for port in ports)
+                remedy = f"run `{command}`"
+                if not host.has_managed_firewall:
+                    remedy += ", but first admit the cluster's machines"
+                problem = f"{owner} opens {' and '.join(map(str, ports))} to everybody"
+                fix = _firewall_fix(host) if len(hosts) > 1 else ""
+                yield index, Finding(problem, remedy, is_fatal=False, fix=fix)
 
 
 def _needs_tunnel(host: ExaminedHost, other: ExaminedHost) -> bool:

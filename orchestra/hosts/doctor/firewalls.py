@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from orchestra.base.addresses import KUBELET_PORT
-from orchestra.hosts.doctor.purpose import MachinePurpose, RolePort
+from orchestra.hosts.doctor.purpose import WEB_PORTS, WIREGUARD_PORT, MachinePurpose, RolePort
 from orchestra.objects.findings.finding import Finding
 
 # A table whose text contains one of these substrings is taken to be managed by the corresponding tool.
@@ -21,6 +21,10 @@ _POD_RULE = re.compile(r"\borch[*+]|\b10\.244\.0\.0/16|\b10\.0\.0\.0/8")
 # Matches the ports of a rule or of a named set: one port, a range, or a list in braces.
 _PORTS = re.compile(r"(?:dports?|elements =) (?:vmap )?(\{[^}]*\}|\S+)")
 _RANGE = re.compile(r"\b(\d{1,5})(?:-(\d{1,5}))?\b")
+# Matches a rule that accepts one port, whatever the source and the interface are.
+_PUBLIC_RULE = re.compile(r"(?m)^(?!.*(?:saddr|iif|-s |-i )).*dport (\d+) .*(?:accept|ACCEPT)$")
+# The uses of the ports that are meant for everybody. Advice opens any other port to one address at a time.
+_PUBLIC_USES = frozenset(port.use for port in (*WEB_PORTS, WIREGUARD_PORT))
 # Matches the text of an nftables chain that has the policy "drop", or an unconditional drop or reject rule.
 _NFT_DROPS = re.compile(r'policy drop;|^(counter )?(drop|reject|xt target "?REJECT)', re.MULTILINE)
 
@@ -38,6 +42,8 @@ class FirewallChain(NamedTuple):
     has_pod_rule: bool
     # The ports that the table has a rule for, of any protocol. The chain is assumed to block the others.
     ports: tuple[range, ...] = ()
+    # The ports that a rule of their own opens to everybody.
+    public_ports: frozenset[int] = frozenset()
 
     def blocks(self, first: int, last: int = 0) -> bool:
         """Whether the chain seems to keep other machines from a port, or from a part of a range of ports."""
@@ -80,7 +86,8 @@ def _firewall(table: str, tool: str, hook: str, chain: str) -> FirewallChain:
         for ports in _PORTS.findall(table)
         for low, high in _RANGE.findall(ports)
     )
-    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), ports)
+    public_ports = frozenset(map(int, _PUBLIC_RULE.findall(table)))
+    return FirewallChain(owner, hook, chain, bool(_POD_RULE.search(table)), ports, public_ports)
 
 
 def accept_pods_commands(firewall: FirewallChain) -> list[str]:
@@ -102,27 +109,47 @@ def open_port_remedy(firewalls: Iterable[FirewallChain], port: RolePort, host: s
     input_chain = next((each for each in firewalls if each.hook == "input"), None)
     if input_chain is None:
         return f"open {port} in the hosts' firewalls, and in any router or security group between them"
-    return f"open it on {host}: `{open_ports_command(input_chain.owner, [port], input_chain.chain)}`"
+    clients = "" if port.use in _PUBLIC_USES else " to the ADDRESS of each machine that needs it"
+    return f"open it on {host}{clients}: `{open_ports_command(input_chain.owner, [port], input_chain.chain)}`"
 
 
-def open_port_fix(firewalls: Iterable[FirewallChain], port: RolePort) -> str:
-    """Returns a script that opens a port permanently, or "" unless the firewall saves its rules."""
-    owners = dict.fromkeys(each.owner for each in firewalls if each.hook == "input")
-    return " && ".join(open_ports_command(owner, [port]) for owner in owners if owner in SAVING_FIREWALLS)
+def saving_firewalls(firewalls: Iterable[FirewallChain]) -> list[str]:
+    """Returns those of SAVING_FIREWALLS that drop incoming packets."""
+    return sorted({each.owner for each in firewalls if each.hook == "input"}.intersection(SAVING_FIREWALLS))
 
 
 def open_ports_command(owner: str, ports: Sequence[RolePort], chain: str = "") -> str:
     """Returns a command that opens ports in the firewall of an owner. nftables needs the `chain`."""
+    return " && ".join(
+        open_range_command(owner, port.protocol, str(port.number), chain, is_public=port.use in _PUBLIC_USES)
+        for port in ports
+    )
+
+
+def open_range_command(owner: str, protocol: str, ports: str, chain: str, *, is_public: bool = False) -> str:
+    """Returns a command that opens a port or a range FIRST-LAST, to the placeholder ADDRESS or to all."""
     if owner == "firewalld":
+        rule = f"rule family=ipv4 source address=ADDRESS port port={ports} protocol={protocol} accept"
+        flag = f"--add-port={ports}/{protocol}" if is_public else f"--add-rich-rule='{rule}'"
         # A reload would discard what other programs have added at runtime.
-        flags = " ".join(f"--add-port={port.number}/{port.protocol}" for port in ports)
-        return f"firewall-cmd {flags} && firewall-cmd --permanent {flags}"
-    template = {
-        "ufw": "ufw allow {number}/{protocol}",
-        "nftables": "nft insert rule {chain} {protocol} dport {number} accept",
-        "iptables": "iptables -I INPUT -p {protocol} --dport {number} -j ACCEPT",
-    }[owner]
-    return " && ".join(template.format(chain=chain, **port._asdict()) for port in ports)
+        return f"firewall-cmd {flag} && firewall-cmd --permanent {flag}"
+    if owner == "nftables":
+        source = "" if is_public else "ip saddr ADDRESS "
+        return f"nft insert rule {chain} {source}{protocol} dport {ports} accept"
+    ports = ports.replace("-", ":")
+    if owner == "ufw":
+        match = f"{ports}/{protocol}" if is_public else f"from ADDRESS to any port {ports} proto {protocol}"
+        return f"ufw allow {match}"
+    source = "" if is_public else "-s ADDRESS "
+    return f"iptables -I INPUT {source}-p {protocol} --dport {ports} -j ACCEPT"
+
+
+def close_port_command(owner: str, port: RolePort) -> str:
+    """Returns the command that deletes the rule by which ufw or firewalld opens a port to everybody."""
+    if owner == "ufw":
+        return f"ufw delete allow {port.number}/{port.protocol}"
+    flag = f"--remove-port={port.number}/{port.protocol}"
+    return f"firewall-cmd {flag} && firewall-cmd --permanent {flag}"
 
 
 def closed_ports_advice(firewalls: Iterable[FirewallChain], purpose: MachinePurpose) -> list[str]:
@@ -133,11 +160,15 @@ def closed_ports_advice(firewalls: Iterable[FirewallChain], purpose: MachinePurp
             ports = ", ".join(f"{port} ({port.use})" for port in closed)
             when = "" if each.owner in SAVING_FIREWALLS else ", now and at each boot"
             command = open_ports_command(each.owner, closed, each.chain)
-            advice.append(f"{each.owner} has no rule for {ports}. Run as root{when}: {command}")
+            advice.append(
+                f"{each.owner} has no rule for {ports}. "
+                f"Run as root with the ADDRESS of each other machine{when}: {command}"
+            )
     return list(dict.fromkeys(advice))
 
 
 def masters_ports_advice(ports: Sequence[RolePort]) -> str:
     """Returns how to open ports on masters whose firewall is unknown, because they cannot be reached."""
     commands = ", or ".join(f"`{open_ports_command(owner, ports)}`" for owner in SAVING_FIREWALLS)
-    return f"open {' and '.join(map(str, ports))} in the masters' firewall, as with {commands}"
+    names = " and ".join(map(str, ports))
+    return f"open {names} in the masters' firewall to this machine's ADDRESS, as with {commands}"

@@ -10,6 +10,7 @@ from typing import Final
 
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.hosts.doctor.firewalls import open_range_command
 from orchestra.hosts.doctor.kernel_modules import (
     extra_modules_finding,
     kernel_update_findings,
@@ -98,11 +99,6 @@ def _firewall_findings(facts: MachineFacts, purpose: MachinePurpose) -> Iterator
         is_opened = purpose.has_pod_network and chain.owner != "nftables"
         if is_opened or not chain.blocks(MIRROR_PORTS[0], MIRROR_PORTS[-1]):
             continue
-        command = {
-            "ufw": f"ufw allow {ports.replace('-', ':')}/tcp",
-            "firewalld": f"firewall-cmd --permanent --add-port={ports}/tcp; firewall-cmd --reload",
-            "nftables": f"nft insert rule {chain.chain} tcp dport {ports} accept",
-            "iptables": f"iptables -I INPUT -p tcp --dport {ports.replace('-', ':')} -j ACCEPT",
-        }[chain.owner]
+        command = open_range_command(chain.owner, "tcp", ports, chain.chain)
         problem = f"{chain.owner} has no rule for the TCP ports {ports}, which mirrored volumes need"
-        yield Finding(problem, f"open them to the other nodes: `{command}`", is_fatal=False)
+        yield Finding(problem, f"open them to the ADDRESS of each other node: `{command}`", is_fatal=False)

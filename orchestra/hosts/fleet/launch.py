@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet import plans, preflight
+from orchestra.hosts.fleet import firewalls, plans, preflight
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
@@ -54,6 +54,8 @@ class Launch:
     fix_flag: str = "--fix"
     # Whether to check the hosts for mirrored volumes, even if none of them has such a volume yet.
     wants_mirrors: bool = False
+    # Whether the checks must leave even the firewalls that the fleet manages as they are.
+    is_dry_run: bool = False
     # The notes about the hosts' init systems that have been printed, so that none is printed twice.
     _shown_init_notes: set[str] = field(default_factory=set)
     # What the checks have found out about the hosts' sites.
@@ -118,7 +120,7 @@ class Launch:
         return self.ask_to_fix is not None and await self.ask_to_fix(finding)
 
     async def _examine(self) -> dict[RemoteHost, list[Finding]]:
-        """Returns the problems of each host that has not failed."""
+        """Updates the firewalls that the fleet manages, and returns the problems of each working host."""
         remotes = self.fleet.working
         self._survey = await survey_hosts(self.fleet)
         candidates = [
@@ -131,9 +133,14 @@ class Launch:
                 roles=each.host.roles,
                 installed=frozenset(each.installed.roles),
                 place=each.place,
+                public_host=each.public_host or each.place.detected_address,
+                has_managed_firewall=bool(each.firewall_record),
             )
             for each in remotes
         ]
+        if not self.is_dry_run:
+            examined = (each.examined for each in candidates)
+            await firewalls.admit_hosts(self.fleet, dict(zip(remotes, examined, strict=True)))
         found = zip(
             remotes, await preflight.examine_hosts(candidates, wants_mirrors=self.wants_mirrors), strict=True
         )

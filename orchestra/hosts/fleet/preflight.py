@@ -23,6 +23,7 @@ from orchestra.hosts.doctor.between_hosts import (
     between_hosts_findings,
     blocked_port_findings,
     paths_to_probe,
+    public_port_findings,
 )
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
@@ -60,6 +61,22 @@ class CandidateHost:
     # The roles whose daemons are installed on the host already.
     installed: frozenset[str] = frozenset()
     place: Place = field(default_factory=Place)
+    # As in `ExaminedHost`.
+    public_host: str = ""
+    has_managed_firewall: bool = False
+
+    @property
+    def examined(self) -> ExaminedHost:
+        return ExaminedHost(
+            self.name,
+            self.address,
+            self.facts,
+            MachinePurpose(self.roles, self.installed, _flags(self.entry)),
+            self.place.site,
+            self.place.master_address,
+            self.public_host,
+            self.has_managed_firewall,
+        )
 
 
 def _flags(entry: InventoryHost) -> dict[str, Mapping[str, object]]:
@@ -88,22 +105,13 @@ async def examine_hosts(
 
     What mirrored volumes need is checked with `wants_mirrors`, or if a host has such a volume.
     """
-    hosts = [
-        ExaminedHost(
-            each.name,
-            each.address,
-            each.facts,
-            MachinePurpose(each.roles, each.installed, _flags(each.entry)),
-            each.place.site,
-            each.place.master_address,
-        )
-        for each in candidates
-    ]
+    hosts = [each.examined for each in candidates]
     found = [[*installation_findings(host), *host_findings(host.facts, host.purpose)] for host in hosts]
     if wants_mirrors or any(host.facts.has_mirrored_volumes for host in hosts):
         for findings, host in zip(found, hosts, strict=True):
             findings.extend(mirror_findings(host.facts, host.purpose))
-    for index, finding in (*between_hosts_findings(hosts), *await _PortTest(candidates, hosts).findings()):
+    blocked = await _PortTest(candidates, hosts).findings()
+    for index, finding in (*between_hosts_findings(hosts), *blocked, *public_port_findings(hosts)):
         found[index].append(finding)
     return [worst_first(each) for each in found]
 

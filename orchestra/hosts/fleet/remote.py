@@ -26,7 +26,7 @@ from orchestra.hosts.fleet.plans import (
 )
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, RemoteShell, ScriptResult, Unreachable
-from orchestra.hosts.services.layout import AGENT, MASTER, ROLES, ServiceLayout
+from orchestra.hosts.services.layout import AGENT, FIREWALL_RECORD, MASTER, ROLES, ServiceLayout
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
@@ -101,6 +101,8 @@ class RemoteHost:
     # on it. Both are empty until `inspect` has run.
     facts: MachineFacts = field(default_factory=MachineFacts)
     installed: Installation = field(default_factory=Installation)
+    # The text of FIREWALL_RECORD, or "" if the fleet does not manage the host's firewall.
+    firewall_record: str = ""
     # How the host is connected to the others. Only `fleet up` and `fleet add` find that out.
     place: Place = field(default_factory=Place)
     # Why the `orchestra fleet` command has given up on this host, or "" if it has not.
@@ -226,9 +228,9 @@ class RemoteHost:
         """
         self.facts = await preflight.gather_facts(self.shell, self.host)
         result = await self.shell.run(
-            _READ_SCRIPT, CURRENT, _FALLBACK_FILE, ADDRESSES_FILE, *map(settings_path, ROLES)
+            _READ_SCRIPT, FIREWALL_RECORD, CURRENT, _FALLBACK_FILE, ADDRESSES_FILE, *map(settings_path, ROLES)
         )
-        texts = result.out.split("\0")
+        self.firewall_record, *texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])
         settings = {
             role: _parse_settings(role, text) for role, text in zip(ROLES, texts[3:], strict=False) if text

@@ -7,7 +7,7 @@ from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet import restoring
+from orchestra.hosts.fleet import firewalls, restoring
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient, UnlistedMachine
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
@@ -215,6 +215,7 @@ async def uninstall(
         folders.append(folder)
     # An unfinished restore leaves its copy of the backup in RESTORE_FOLDER.
     await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE, ENVIRONMENT_FILE)
+    await firewalls.take_back(remote)
     # An interrupted upgrade may have left this record.
     await remote.set_fallback(release="")
     remote.has_releases_to_remove = True

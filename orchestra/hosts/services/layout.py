@@ -16,6 +16,8 @@ DATA_DIRS = {MASTER: "/var/lib/orchestra", AGENT: "/var/lib/orchestra-agent"}
 INSTALL_DIR = "/opt/orchestra"
 # Lists the Unix users to whom `orchestra install` has given a context, so that `uninstall` finds them.
 ACCOUNTS_FILE = "/etc/orchestra/accounts"
+# Lists the rules that `orchestra fleet` has added to the machine's firewall.
+FIREWALL_RECORD = "/etc/orchestra/firewall"
 # The variables that both services get, besides SERVICE_ENVIRONMENT. See `environment.py`.
 ENVIRONMENT_FILE = "/etc/orchestra/environment"
 # The prefixes of environment variables that set flags. For example, ORCHESTRA_AGENT_NAME sets --name.

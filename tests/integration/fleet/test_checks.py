@@ -65,7 +65,12 @@ async def test_faults_between_hosts(tmp_path: Path) -> None:
             without_tunnel = await examined(ssh, machines, network="host")
     assert [each for each in without_tunnel[1] if "4789" in each.problem] == []
     expected = [
-        (0, "cannot reach TCP port 7070", "nft insert rule inet mine in tcp dport 7070 accept", True),
+        (
+            0,
+            "cannot reach TCP port 7070",
+            "nft insert rule inet mine in ip saddr ADDRESS tcp dport 7070 accept",
+            True,
+        ),
         (1, "cannot reach TCP port 7071", "open TCP port 7071", True),
         (1, "pi1 cannot reach UDP port 4789", "open UDP port 4789", False),
         (1, "ahead of those of the other hosts", "NTP", False),

@@ -7,6 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from orchestra.hosts.doctor.firewall_rules import Opening, change_script
 from scripts.installer.programs import TOOLS
 from tests.conformance.netexec import ask, dial, pods_in
 from tests.conformance.networking import becomes, netexec, service
@@ -60,6 +61,30 @@ class Firewalld:
 
     def cmd(self, *flags: str) -> str:
         return self._hosts.run(self._machine, *self.through, "firewall-cmd", *flags)
+
+
+def test_a_fleet_opens_a_port_to_one_machine_and_takes_back_only_its_own_rule(tmp_path):
+    with Hosts(tmp_path, "ab") as hosts, contextlib.ExitStack() as stack:
+        wall = Firewalld(stack, hosts, "a")
+        wall.start()
+        with hosts.network.entered("a"):
+            stack.enter_context(socket.create_server(("", 7071)))
+        owners = 'rule family="ipv6" source address="2001:db8::2" port port="7071" protocol="tcp" accept'
+        wall.cmd("--permanent", f"--add-rich-rule={owners}")
+        rules = [Opening("firewalld:public", "tcp", 7071, ip) for ip in (hosts.addresses["b"], "2001:db8::2")]
+
+        def reaches(machine):
+            with hosts.network.entered(machine), socket.socket() as client:
+                return client.connect_ex((hosts.addresses["a"], 7071)) == 0
+
+        hosts.run("a", *wall.through, "sh", "-c", change_script([], rules[:1]))
+        hosts.run("a", *wall.through, "sh", "-c", change_script(rules[:1], rules))
+        assert (reaches("b"), reaches("m")) == (True, False)
+        hosts.run("a", *wall.through, "sh", "-c", change_script(rules, rules[1:]))
+        assert not reaches("b")
+        wall.stop()
+        hosts.run("a", *wall.through, "sh", "-c", change_script(rules, []))
+        assert hosts.run("a", *wall.through, "firewall-offline-cmd", "--list-rich-rules").strip() == owners
 
 
 def test_pods_work_beside_firewalld_and_the_machine_stays_closed(tmp_path):

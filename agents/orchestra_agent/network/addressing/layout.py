@@ -78,6 +78,8 @@ class DeviceRange:
     udp_port: int = 0
     # Whether the node forwards packets from and to these addresses.
     is_relayed: bool = False
+    # The TCP ports that they need besides `udp_port`.
+    tcp_ports: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True)

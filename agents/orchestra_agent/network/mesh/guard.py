@@ -118,12 +118,13 @@ def guard_commands(names: KernelNames, plan: MeshPlan, vpn_ports: other_vpns.Sou
     return [f"add table inet {names.mesh_table}", f"delete table inet {names.mesh_table}", table]
 
 
-def firewall_matches(names: KernelNames) -> dict[str, list[str]]:
+def firewall_matches(names: KernelNames, control_ports: Sequence[int]) -> dict[str, list[str]]:
     """Returns the packets that an iptables firewall has to accept for the mesh, by its built-in chain."""
     device = names.mesh_device
     wireguard = f"-p udp -m udp --dport {MESH_PORT}"
+    to_masters = (f"-i {device} -p tcp -m multiport --dports {port}" for port in control_ports)
     return {
-        "INPUT": [wireguard, f"-i {device} -p udp -m udp --dport {PROBE_PORT}"],
+        "INPUT": [wireguard, f"-i {device} -p udp -m udp --dport {PROBE_PORT}", *to_masters],
         # Relayed packets, and those from pods to other machines' addresses and back.
         "FORWARD": [f"-o {device}"],
         "OUTPUT": [f"-p udp -m udp --sport {MESH_PORT}", f"-o {device}"],

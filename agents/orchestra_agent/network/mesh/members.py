@@ -95,6 +95,11 @@ class MeshPlan(NamedTuple):
         return frozenset(network for peer in self.peers for network in peer.networks)
 
 
+def control_ports(mesh: pb.Mesh) -> tuple[int, ...]:
+    """Returns the masters' TCP ports."""
+    return tuple(sorted({port for port in mesh.control_ports if 0 < port < 0xFFFF}))
+
+
 def nodes_on_mesh_address(mesh: pb.Mesh) -> set[str]:
     """Returns the names of the nodes whose InternalIP is their mesh address."""
     return {member.name for member in mesh.members if member.uses_mesh_address}
@@ -169,7 +174,7 @@ def plan_mesh(mesh: pb.Mesh, name: str, topology: Topology, interface: Interface
         private_addresses=frozenset(filter(is_private, remote)) | ipv6_sources,
         public_addresses=frozenset(ip for ip in remote if not is_private(ip)),
         same_site_addresses=frozenset(routable[other] for other in routable.keys() & encrypted & same_site),
-        control_ports=tuple(sorted({port for port in mesh.control_ports if 0 < port < 0xFFFF})),
+        control_ports=control_ports(mesh),
         cluster_cidrs=tuple(cluster_cidrs),
         own_cidrs=tuple(pod_cidrs.get(name, ())),
         service_cidrs=tuple(service_cidrs),

@@ -131,6 +131,7 @@ class MeshMembership:
 
         from orchestra.pb import mesh_v1_pb2 as pb
         from orchestra_agent.network.mesh.guard import PROBE_PORT, firewall_matches
+        from orchestra_agent.network.mesh.members import control_ports
 
         try:
             mesh = pb.Mesh.FromString(encoded)
@@ -138,6 +139,9 @@ class MeshMembership:
             log.warning("the list of the mesh's members is damaged: waiting for a master's", why=error)
             return
         context.address.registered = _own_address_in(mesh, context.settings.name)
-        members = [DeviceRange(ip_network(mesh.cidr), PROBE_PORT, is_relayed=True)] if mesh.cidr else []
-        self._accept_in_firewall("mesh", firewall_matches(self._context.names) if encoded else {}, members)
+        ports = control_ports(mesh)
+        members = []
+        if mesh.cidr:
+            members.append(DeviceRange(ip_network(mesh.cidr), PROBE_PORT, is_relayed=True, tcp_ports=ports))
+        self._accept_in_firewall("mesh", firewall_matches(context.names, ports) if encoded else {}, members)
         await node.configure(mesh)

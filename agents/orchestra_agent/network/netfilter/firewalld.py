@@ -150,6 +150,7 @@ def wanted_rules(
     for each in ranges:
         source = _address("source", each.cidr)
         incoming.append(f"{source} {_to_port('udp', each.udp_port)}" if each.udp_port else source)
+        incoming += (f"{source} {_to_port('tcp', port)}" for port in each.tcp_ports)
         if each.is_relayed:
             forwarded += [source, _address("destination", each.cidr)]
     prefix = _rule_prefix(layout.names)

@@ -47,7 +47,10 @@ def test_a_firewall_keeps_scrapers_from_the_kubelets_port():
         chains = find_dropping_chains([], [":INPUT DROP [0:0]", *rules])
         return [each.remedy for each in kubelet_port_findings(chains, MachinePurpose().kubelet_port)]
 
-    assert remedies() == ["open it on this host: `iptables -I INPUT -p tcp --dport 10250 -j ACCEPT`"]
+    assert remedies() == [
+        "open it on this host to the ADDRESS of each machine that needs it: "
+        "`iptables -I INPUT -s ADDRESS -p tcp --dport 10250 -j ACCEPT`"
+    ]
     assert remedies("-A INPUT -p tcp -m tcp --dport 10250 -j ACCEPT") == []
 
 

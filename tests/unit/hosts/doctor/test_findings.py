@@ -185,18 +185,18 @@ def test_a_default_route_without_a_gateway_is_no_local_network() -> None:
 
 
 @pytest.mark.parametrize(
-    ("table", "command", "fix"),
+    ("table", "command", "has_fix"),
     [
+        ("inet firewalld", "--add-rich-rule='rule family=ipv4 source address=ADDRESS port port=7071 ", True),
         (
-            "inet firewalld",
-            "root: firewall-cmd --add-port=7071/tcp --add-port=4789/udp && firewall-cmd --permanent --add-port=7071",
-            "firewall-cmd --add-port=4789/udp && firewall-cmd --permanent --add-port=4789/udp",
+            "ip ufw-before",
+            "machine: ufw allow from ADDRESS to any port 7071 proto tcp && ufw allow from",
+            True,
         ),
-        ("ip ufw-before", "root: ufw allow 7071/tcp && ufw allow 4789/udp", "ufw allow 4789/udp"),
-        ("inet mine", "at each boot: nft insert rule inet mine in tcp dport 7071 accept && nft", ""),
+        ("inet mine", "at each boot: nft insert rule inet mine in ip saddr ADDRESS tcp dport 7071 ", False),
     ],
 )
-def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, command, fix) -> None:
+def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, command, has_fix) -> None:
     rules = [f"table {table} {{", "chain in {", "type filter hook input priority 0; policy drop;"]
     firewalls = find_dropping_chains([*rules, "tcp dport { 22, 7070 } accept"], [])
     (advice,) = closed_ports_advice(firewalls, BOTH)
@@ -204,7 +204,8 @@ def test_the_closed_ports_of_a_cluster_are_named_with_their_command(table, comma
     assert "7070" not in advice
     assert "7071" not in closed_ports_advice(firewalls, NODE)[0]
     hosts = [peer(1), peer(2, firewalls=firewalls)]
-    assert [each.fix for _, each in blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])] == [fix]
+    ((_, finding),) = blocked_port_findings(hosts, [ProbePath(0, 1, VXLAN_PORT)])
+    assert bool(finding.fix) == has_fix
 
 
 @pytest.mark.parametrize(("version", "count"), [("0.9.8", 1), ("1.0.2", 0)])

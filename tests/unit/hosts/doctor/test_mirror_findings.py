@@ -30,7 +30,7 @@ DROPPING = "nft table inet mine {\nnft chain in {\nnft type filter hook input pr
         ("distribution debian\nmirror_lacks drbd", "boot a kernel that has it", False),
         ("mirror_conflict version", "drbd-dkms", False),
         ("mirror_conflict resources", "*.res", False),
-        (DROPPING, "nft insert rule inet mine in tcp dport 7100-7355 accept", False),
+        (DROPPING, "nft insert rule inet mine in ip saddr ADDRESS tcp dport 7100-7355 accept", False),
     ],
 )
 def test_each_lack_has_its_remedy(lines: str, remedy: str, is_fixable: bool) -> None:
