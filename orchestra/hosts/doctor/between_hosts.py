@@ -140,6 +140,8 @@ def blocked_port_findings(
             each.site == host.site or each.public_host or is_public(each.address) for each in callers
         )
         fix = _firewall_fix(host) if has_known_caller else ""
+        if has_known_caller and host.has_managed_firewall:
+            remedy = "unless this is a dry run, the fleet has opened it: look for a rule that denies it"
         # If the inventory's address is not one of the machine's own, the firewall is not the cause.
         if host.facts.lacks_address(host.address):
             remedy = f"the machine has {host.facts.address} instead: correct its `address` in the inventory"

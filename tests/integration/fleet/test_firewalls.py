@@ -44,7 +44,7 @@ async def test_the_rules_follow_the_hosts_and_leave_those_of_the_owner(tmp_path)
 
         await laptop.type("orchestra fleet up pi1 pi2 --fix")
         assert (admitted("pi2"), admitted("pi3")) == ([4789, 7070], [])
-        await laptop.type("orchestra fleet add pi3 --dry-run", code=1)
+        await laptop.type("orchestra fleet add pi3 --dry-run")
         assert admitted("pi3") == []
         await laptop.type("orchestra fleet add pi3 --roles master")
         assert admitted("pi3") == [7070, 7071]
