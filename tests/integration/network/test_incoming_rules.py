@@ -235,8 +235,8 @@ def test_a_published_port_gets_the_verdict_of_a_local_socket(machine, version, b
         load([*rules, *defaults, *icmp], version, backend, chance.choice(("ACCEPT", "DROP")))
         warnings = apply_rules().warnings(LAYOUT)
         published = machine.served(version)
-        # With a rule that is not understood, more may be open, but only with a warning.
-        assert published >= local if warnings else published == local, (seed, rules)
+        # With a rule that is not understood, more may be closed, but only with a warning.
+        assert published <= local if warnings else published == local, (seed, rules)
         assert seed % 4 == 3 or not warnings
         verdicts.add(frozenset(local))
     assert len(verdicts) > 2
@@ -260,6 +260,39 @@ def test_the_rules_hold_for_an_endpoint_that_is_no_pod(machine, affinity_seconds
     load(["-A INPUT -p tcp --dport 8081 -j DROP", "-A INPUT -p udp --dport 8081 -j DROP"])
     apply_rules()
     assert machine.open_ports() == {8082, 9000}
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [
+        # The rules of `ufw limit 8081`.
+        (
+            [
+                "-A banned -j REJECT",
+                "-A INPUT -p tcp --dport 8081 -m recent --update --seconds 30 --hitcount 6 -j banned",
+                "-A INPUT -p udp --dport 8081 -m recent --update --seconds 30 --hitcount 6 -j banned",
+                "-A INPUT -j ACCEPT",
+            ],
+            {8082, 9000},
+        ),
+        (["-A INPUT -m mark --mark 1 -j DROP"], set()),
+    ],
+)
+def test_a_rule_that_cannot_be_copied_closes_its_ports(machine, rules, expected):
+    machine.publish(*PORTS)
+    load(rules)
+    apply_rules()
+    assert machine.open_ports() == expected
+
+
+def test_rules_that_cannot_be_translated_close_all_ports(machine):
+    machine.publish(*PORTS)
+    chains = [f"-N c{n}" for n in range(15)]
+    load([*chains, "-A INPUT -j c0", *(f"-A c{n} -j c{n + 1}" for n in range(14))], backend="legacy")
+    incoming = IncomingRules()
+    incoming.update(LAYOUT, [ip_address("192.0.2.2")])
+    assert "nested" in incoming.warnings(LAYOUT)[0]
+    assert {(link, host) for link, host, _, _ in machine.served(4)} == {(0, 2)}
 
 
 def test_a_saved_ruleset_can_be_loaded_again(machine):
@@ -332,7 +365,7 @@ async def test_the_monitor_follows_changes_and_reports_what_it_cannot_apply(mach
         assert "192.0.2.9 drop" in run("nft", "list", "table", "ip", LAYOUT.names.incoming_table("nft"))
         (event,) = events
         assert event.reason == "FirewallRuleNotApplied"
-        assert event.message.startswith("IPv4 port 8081/tcp may be open")
+        assert event.message.startswith("IPv4 port 8081/tcp is closed")
         assert "--dport 8081 -m recent" in event.message
         load([])
         await until(lambda: "orchestra-incoming" not in run("nft", "list", "tables"))

@@ -8,9 +8,10 @@ before the administrator's rules.
 A rule that drops is "explicit" if it, or a jump that leads to it, names an interface, an address or a port.
 Any other drop is the firewall's default, and is left out.
 
-The table denies only what the firewall is certain to deny. A packet that may have matched an unknown match
-is "in doubt": it goes on in a copy of the chain that accepts but never denies. `unapplied_rules` names the
-rules that this concerns.
+The agent cannot evaluate some matches, such as an ipset or a rate limit. The table then denies every packet
+that the firewall may deny: such a match holds for a denial, which is explicit, and fails for an ACCEPT. A
+packet that may or may not be in a chain is "in doubt". It goes through a copy of that chain that denies but
+never accepts. An unknown target denies. `unapplied_rules` names the rules that this concerns.
 
 The copy is not kept in iptables, because an ACCEPT there would bypass the administrator's rules in FORWARD.
 """
@@ -89,6 +90,12 @@ def incoming_table(
     return "\n".join((f"table {ip} {table} {{", *declared, "}"))
 
 
+def closing_chains(names: KernelNames, chains: Chains) -> Chains:
+    """Returns a stand-in for chains that cannot be translated. It denies everything."""
+    own_chain = names.iptables_chain("INPUT")
+    return {"INPUT": [Rule("", "DROP", has_unknown_match=True)], own_chain: chains.get(own_chain, ())}
+
+
 def opened_ports(names: KernelNames, chains: Chains) -> list[Port]:
     """Returns the ports that the agent's own chain opens to all clients."""
     return [
@@ -134,23 +141,22 @@ class _Translator:
 
     def _verdict(self, rule: Rule, copy: _Copy, depth: int) -> str:
         """Returns the nft statement for a rule's target, or "" if the rule is left out."""
-        is_explicit = copy.is_explicit or rule.is_specific
-        is_in_doubt = copy.is_in_doubt or rule.has_unknown_match
-        if rule.target == "ACCEPT":
-            return "accept"
+        is_explicit = copy.is_explicit or rule.is_specific or rule.has_unknown_match
         if rule.has_unknown_match and (rule.is_goto or rule.target == "RETURN") and not copy.is_in_doubt:
             # The packet may leave this chain here, or stay. It has passed the earlier rules, and will again.
-            return f"goto {self.translate(_Copy(copy.chain, is_in_doubt=True), depth)}"
-        if rule.target == "RETURN":
-            return "" if rule.has_unknown_match else "return"
+            return f"goto {self.translate(copy._replace(is_in_doubt=True), depth)}"
+        if rule.target in ("ACCEPT", "RETURN"):
+            if rule.has_unknown_match:
+                return ""
+            return "accept" if rule.target == "ACCEPT" and not copy.is_in_doubt else "return"
         if rule.target in self._chains:
-            called = _Copy(rule.target, is_explicit and not is_in_doubt, is_in_doubt)
+            called = _Copy(rule.target, is_explicit, copy.is_in_doubt or rule.has_unknown_match)
             verb = "goto" if rule.is_goto and not rule.has_unknown_match else "jump"
             return f"{verb} {self.translate(called, depth + 1)}"
-        if rule.target in _DENIALS and is_explicit and not is_in_doubt:
-            self.has_denial = True
-            return _DENIALS[rule.target]
-        return ""
+        if rule.target in _DENIALS and not is_explicit:
+            return ""
+        self.has_denial = True
+        return _DENIALS.get(rule.target, "drop")
 
     def _matches(self, rule: Rule) -> Iterator[list[str]]:
         """Yields the matches of each of the nft rules that together match what `rule` does."""
@@ -192,7 +198,7 @@ def has_unknown_rules(chains: Chains) -> bool:
 
 
 def unapplied_rules(chains: Chains, ports: Collection[Port]) -> dict[str, Port]:
-    """Returns the rules because of which one of `ports` may be open to a client that the firewall denies.
+    """Returns the rules because of which one of `ports` may be closed to a client that the firewall admits.
 
     The result maps each rule's text to the lowest such port.
     """

@@ -1,4 +1,4 @@
-"""Keeps the tables of `netfilter/incoming_table.py` in step with iptables, and reports what they omit."""
+"""Keeps the tables of `netfilter/incoming_table.py` in step with iptables, and reports what they close."""
 
 import errno
 import socket
@@ -16,6 +16,7 @@ from orchestra_agent.network.netfilter.incoming_table import (
     ENTRY_CHAIN,
     Chains,
     Port,
+    closing_chains,
     has_unknown_rules,
     incoming_table,
     opened_ports,
@@ -55,13 +56,18 @@ class IncomingRules:
         return any(table.text or table.chains or table.error for table in self._tables.values())
 
     def update(self, layout: NetworkLayout, nodes: Collection[Ip]) -> None:
-        """Translates the current rules. A table that cannot be updated stays as it is. Raises: OSError."""
+        """Translates the current rules. Raises: OSError.
+
+        If they cannot be listed, a table stays as it is. Without such a table, or if the rules cannot be
+        translated, it denies everything.
+        """
         for version in (4, 6):
             family = layout.family(version)
             programs = iptables.programs(version) if family is not None else {}
             for backend in IPTABLES_BACKENDS:
                 table = self._tables[version, backend]
                 name = layout.names.incoming_table(backend)
+                chains: Chains = {}
                 try:
                     text = ""
                     table.chains = {}
@@ -75,8 +81,20 @@ class IncomingRules:
                 except (OSError, ValueError) as error:
                     table.error = (
                         f"cannot apply the firewall's current IPv{version} rules to the ports of Services "
-                        f"and pods: {error}"
+                        f'and pods, which may be closed: {error} ("Firewalls" in docs/concepts/network.md)'
                     )
+                    if family is None:
+                        continue
+                    if backend == "nft" and not nftables.has_rules(version, "filter", "INPUT"):
+                        # iptables cannot list a table `filter` that was written for nft, with other chains.
+                        text = ""
+                    elif chains or not nftables.has_table(version, name):
+                        closing = closing_chains(layout.names, chains)
+                        text = incoming_table(name, layout.names, family, closing, nodes)
+                    else:
+                        continue
+                    _install(version, name, text, table.text)
+                    table.text = text
 
     def is_current(self, layout: NetworkLayout) -> bool:
         """Whether the latest update has succeeded, and its tables still exist. Raises: OSError."""
@@ -87,7 +105,7 @@ class IncomingRules:
         return True
 
     def warnings(self, layout: NetworkLayout) -> list[str]:
-        """Returns a message for each reason why a port may be open against the rules. Raises: OSError."""
+        """Returns a message for each reason why a port may be closed against the rules. Raises: OSError."""
         messages = [table.error for table in self._tables.values() if table.error]
         for (version, _), table in self._tables.items():
             family = layout.family(version)
@@ -95,7 +113,7 @@ class IncomingRules:
                 ports = {*_served_ports(layout, family), *opened_ports(layout.names, table.chains)}
                 unapplied = unapplied_rules(table.chains, ports)
                 messages += (
-                    f"IPv{version} port {port}/{PROTOCOL_NAMES[protocol]} may be open to clients that the "
+                    f"IPv{version} port {port}/{PROTOCOL_NAMES[protocol]} is closed to more clients than the "
                     f"firewall denies, because the agent cannot apply the rule `{rule[:_RULE_CHARS]}` to it: "
                     'use addresses, interfaces and ports instead ("Firewalls" in docs/concepts/network.md)'
                     for rule, (protocol, port) in list(unapplied.items())[:_REPORTS_MAX]

@@ -79,6 +79,8 @@ def test_defaults_and_rules_for_other_packets_close_nothing(listing):
 def test_of_a_real_ufw_only_the_users_rules_deny(version):
     listing = "; ".join(UFW[version])
     assert denials(listing, version) == [
+        # `ufw limit 22/tcp` jumps to this rule, which the listing for IPv6 lacks.
+        *(["reject"] if version == 4 else []),
         f"{TCP_PORT} 8081 drop",
         "meta l4proto 17 ct original proto-dst 8081 drop",
         "meta l4proto 17 ct original proto-dst 8082 reject",
@@ -117,7 +119,24 @@ def test_an_unknown_rule_is_reported_if_it_matters_for_a_port(rule, others, is_r
     chains = chains_of(f"-A INPUT {rule}; {others}")
     assert has_unknown_rules(chains)
     assert unapplied_rules(chains, [WEB]) == ({f"-A INPUT {rule}": WEB} if is_reported else {})
-    assert others == DENY_WEB or table_of(f"-A INPUT {rule}; {others}") == ""
+    assert not is_reported or denials(f"-A INPUT {rule}; {others}")
+
+
+@pytest.mark.parametrize(
+    ("listing", "expected"),
+    [
+        ("-A INPUT -m set --match-set banned src -j DROP", ["drop"]),
+        ("-A INPUT -p tcp --dport 8081 -j NFQUEUE", [f"{TCP_PORT} 8081 drop"]),
+        (f"-A INPUT -m set --match-set friends src -j ACCEPT; {DENY_WEB}", [f"{TCP_PORT} 8081 drop"]),
+        (
+            f"-A INPUT -m mark --mark 1 -j in; -A in -j ACCEPT; {DENY_WEB}",
+            ["return", "jump c0_in", f"{TCP_PORT} 8081 drop"],
+        ),
+    ],
+)
+def test_an_unknown_rule_denies_but_never_accepts(listing, expected):
+    copies = table_of(listing).partition("chain translated")[0].splitlines()
+    assert [line for line in copies if not line.endswith(("{", "}"))] == expected
 
 
 def test_chains_that_nftables_cannot_nest_are_an_error():
