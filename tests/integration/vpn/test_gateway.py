@@ -344,7 +344,9 @@ def test_who_may_manage_clients(shared: SitesCluster) -> None:
     assert "invalid name" in error("add", "a/b", token=eve)
     assert "remove them first" in error("gateway", "--cidr=10.93.0.0/24")
     assert "not found" in error("gateway", "--node=missing")
+    assert not command(shared, "vpn", "add", "laptop", token=eve).code
     shared.cli("delete", "clusterrolebinding", "vpn-eve")
+    assert "tablet" in until(lambda: shared.cli("vpn", "list"), lambda listed: "laptop" not in listed)
     assert 'cannot create resource "vpnclients"' in until(
         lambda: command(shared, "vpn", "renew", "x", token=eve).err, lambda text: "forbidden" in text
     )

@@ -12,13 +12,14 @@ from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.aio.waiting import first_of
+from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ROLE_BINDING
 from orchestra.pb import rbac
 from orchestra.pb import vpn_v1_pb2 as pb
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.vpn_records import VpnRecords
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
-from orchestra.security.auth.model import User
+from orchestra.security.auth.model import ORCHESTRA_API_GROUP, Attributes, User
 from orchestra.security.auth.rules import binding_subject_keys, user_subject_keys
 from orchestra.security.auth.service_grants import ALL_SERVICES, ServiceGrant, granted_names, simplified
 
@@ -79,6 +80,8 @@ def build_config(cidr: str, clients: Sequence[tuple[pb.Client, Grants]]) -> pb.G
 class ConfigWatcher:
     """Evaluates the clients again whenever they, the roles or the bindings change, or a client expires.
 
+    It first removes the clients whose owners have lost the right to them.
+
     `publish` takes the gateway's node and its encoded GatewayConfig, which are empty if there is no client.
     """
 
@@ -104,17 +107,39 @@ class ConfigWatcher:
             await self._authorizer.catch_up()
             evaluated = None
             while True:
+                # A change during the awaits below must lead to another round.
                 revision = self._credentials.revision
+                have_roles_changed = self._roles_changed.is_set()
+                self._roles_changed.clear()
+                await self._follow_rights()
                 gateway = self._records.gateway()
                 clients = [each for each in self._records.clients() if not self._records.why_disabled(each)]
                 began = loop.time()
                 # Most changes of credentials do not concern the VPN.
-                if self._roles_changed.is_set() or evaluated != (gateway, clients):
-                    self._roles_changed.clear()
+                if have_roles_changed or evaluated != (gateway, clients):
                     evaluated = gateway, clients
                     await self._evaluate(gateway, clients)
                 await asyncio.sleep(min((loop.time() - began) * _PAUSE_FACTOR, _PAUSE_SECONDS_MAX))
                 await self._wait_for_work(revision, clients)
+
+    async def _follow_rights(self) -> None:
+        clients = self._records.clients()
+        if all(each.depends_on_right == self._has_right(each) for each in clients):
+            return
+        # Another master may have stored a client, by a binding that these caches do not have yet.
+        await self._authorizer.catch_up()
+        known = {each.public_key for each in clients}
+        await self._records.follow_rights(
+            lambda each: self._has_right(each) if each.public_key in known else each.depends_on_right
+        )
+
+    def _has_right(self, client: pb.Client) -> bool:
+        adding = Attributes("create", ORCHESTRA_API_GROUP, "vpnclients", name=client.name)
+        try:
+            return self._authorizer.allows(User(client.owner, tuple(client.groups)), adding)
+        except Forbidden:
+            # The owner has too many roles to evaluate, so the API refuses the owner's calls too.
+            return False
 
     async def _wait_for_work(self, revision: int, clients: Iterable[pb.Client]) -> None:
         expiry = min((each.expires_seconds for each in clients if each.expires_seconds), default=None)

@@ -9,7 +9,7 @@ credential of that user, as with OpenID Connect. The cluster does not learn when
 clients expire.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from ipaddress import IPv4Network
 from itertools import chain
 from typing import Final, NamedTuple
@@ -35,6 +35,8 @@ _EXPIRED_RETENTION_SECONDS: Final = 30 * 86400
 _OWNER_BYTES_MAX: Final = 16 << 10
 # The offset of the first client's address in the VPN's range. The offset 1 is the gateway's.
 _FIRST_OFFSET: Final = 2
+# The most clients that one transaction changes.
+_CHANGES_MAX: Final = 100
 _GATEWAY_CHANGED: Final = "the VPN's gateway has just been changed: try again"
 
 
@@ -48,6 +50,8 @@ class Owner(NamedTuple):
     is_external: bool
     # The ID of the user's stored credential, or "" if there is none.
     credential: str
+    # Whether the user adds the client, and so has the right to.
+    is_caller: bool
 
 
 def is_expired(client: pb.Client, now_seconds: int) -> bool:
@@ -151,7 +155,7 @@ class VpnRecords:
         ttl = wanted.ttl_seconds or (EXTERNAL_TTL_SECONDS if is_external else 0)
         ends = (now + ttl if ttl else 0, 0 if stored is None else stored.expires_seconds)
         expires = min(filter(None, ends), default=0)
-        return Owner(name, groups, expires, is_external, "" if stored is None else stored.id)
+        return Owner(name, groups, expires, is_external, "" if stored is None else stored.id, is_caller)
 
     def _own_credential(self, caller: Caller) -> Credential | None:
         if caller.credential and caller.credential not in self._cache.by_id:
@@ -182,6 +186,7 @@ class VpnRecords:
         client.groups[:] = owner.groups
         client.expires_seconds = owner.expires_seconds
         client.has_external_owner = owner.is_external
+        client.depends_on_right |= owner.is_caller
 
     async def add(self, wanted: pb.Client, owner: Owner, gateway: pb.Gateway) -> pb.Client:
         """Stores a client with a free address, and also `gateway` if the cluster has none yet."""
@@ -203,9 +208,9 @@ class VpnRecords:
             written = [_credential_of(client)]
             if stored_gateway is None:
                 written.append(_gateway_credential(gateway))
-            # A transaction has room for only so many operations. One key must not be written and removed.
+            # One key must not be written and removed.
             removed = [each for each in map(_credential_of, outdated) if each.id != written[0].id]
-            return written, removed[:100]
+            return written, removed[:_CHANGES_MAX]
 
         await self._cache.change_credentials(plan)
         return client
@@ -228,11 +233,31 @@ class VpnRecords:
         )
         return pb.Client.FromString(removed[0].vpn)
 
+    async def follow_rights(self, has_right: Callable[[pb.Client], bool]) -> None:
+        """Removes the clients whose owners have lost the right to add them, and marks those that have it."""
+
+        def plan() -> CredentialChange:
+            changed = [each for each in self.clients() if each.depends_on_right != has_right(each)]
+            written = []
+            removed = []
+            for client in changed[:_CHANGES_MAX]:
+                if client.depends_on_right:
+                    removed.append(_credential_of(client))
+                else:
+                    client.depends_on_right = True
+                    written.append(_credential_of(client))
+            return written, removed
+
+        while any(await self._cache.change_credentials(plan)):
+            pass
+
     async def discard(self, client: pb.Client, *, with_gateway: bool) -> None:
         """Undoes `add`. `with_gateway` also removes the gateway's settings, unless other clients use them."""
 
         def plan() -> CredentialChange:
-            removed = [_credential_of(each) for each in self.clients() if each == client]
+            removed = [
+                _credential_of(each) for each in self.clients() if each.public_key == client.public_key
+            ]
             if with_gateway and len(self.clients()) == len(removed):
                 removed.append(_gateway_credential(pb.Gateway()))
             return (), removed

@@ -111,6 +111,17 @@ async def test_a_revocation_during_the_call_leaves_no_client(cache):
     assert (records.clients(), records.gateway()) == ([], None)
 
 
+async def test_a_client_ends_with_the_right_that_its_owner_has_had(cache):
+    records = VpnRecords(cache)
+    await add(cache, Person("ada"))
+    for owner in ("bob", "grandma"):
+        await add(cache, Person("admin"), is_admin=True, owner=owner)
+    await records.follow_rights(lambda client: client.owner == "bob")
+    assert [each.owner for each in records.clients()] == ["bob", "grandma"]
+    await records.follow_rights(lambda client: False)
+    assert [each.owner for each in records.clients()] == ["grandma"]
+
+
 async def test_only_people_own_clients(cache):
     with pytest.raises(BadRequest, match="belongs to a person"):
         await add(cache, Person("system:serviceaccount:a:b"))
