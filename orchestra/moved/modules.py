@@ -1090,6 +1090,7 @@ MOVED = {
     "orchestra_agent.runtime.spawner.volume_sources": (
         "orchestra_agent.runtime.spawner.filesystem.volume_sources"
     ),
+    "orchestra_agent.server.http.certificate": "orchestra_agent.masters.identity.serving_certificate",
     "orchestra_agent.server.http.loader": "orchestra_agent.server.http.listener",
     "orchestra_agent.services": "orchestra_agent.network.services",
     "orchestra_agent.services.balancer": "orchestra_agent.network.userspace_proxy.balancer",

@@ -14,16 +14,15 @@ import hmac
 import os
 import re
 import socket
+import ssl
 import threading
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import replace
+from collections.abc import Callable, Coroutine
+from concurrent.futures import CancelledError, ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
 import h11
 
-from orchestra.aio.rpc.contract import Tls
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 
@@ -46,10 +45,13 @@ _RANGE: Final = re.compile(rb"bytes=(\d{1,18})-")
 class BlobServer:
     """An HTTP server for the blobs in `folder`, which listens on a free port of `address`.
 
-    `tls` returns the node's own TLS credentials, or None to serve plain HTTP. Raises: OSError.
+    `tls` returns the context for a connection, or None to serve plain HTTP. If it raises OSError, the
+    connection is closed. Raises: OSError.
     """
 
-    def __init__(self, folder: Path, address: str, tls: Callable[[], Tls | None]) -> None:
+    def __init__(
+        self, folder: Path, address: str, tls: Callable[[], Coroutine[None, None, ssl.SSLContext | None]]
+    ) -> None:
         self._folder = folder
         self._tls = tls
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
@@ -110,24 +112,18 @@ class BlobServer:
             loop_socket.close()
 
         self._connections.add(loop_socket)
-        serving = self._loop.run_in_executor(
-            self._threads, self._serve, thread_socket, self._tls(), authorized
-        )
+        serving = self._loop.run_in_executor(self._threads, self._serve, thread_socket, authorized)
         serving.add_done_callback(clean_up)
 
-    def _serve(self, connection: socket.socket, tls: Tls | None, authorized: threading.Event) -> None:
+    def _serve(self, connection: socket.socket, authorized: threading.Event) -> None:
         try:
             connection.settimeout(_SOCKET_TIMEOUT_S)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if tls is not None:
-                from orchestra.aio.rpc.http2.certificates import server_context
-
-                # Clients without a certificate are refused.
-                context = server_context(replace(tls, requires_client=True))
-                context.set_alpn_protocols(["http/1.1"])
+            context = asyncio.run_coroutine_threadsafe(self._tls(), self._loop).result(_REQUEST_TIMEOUT_S)
+            if context is not None:
                 connection = context.wrap_socket(connection, server_side=True)
             self._handle_request(connection, authorized)
-        except (OSError, OrchestraError, h11.ProtocolError) as error:
+        except (OSError, CancelledError, OrchestraError, h11.ProtocolError) as error:
             log.debug("cannot send a layer to another node", error=repr(error))
         finally:
             connection.close()

@@ -23,6 +23,8 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
+    import ssl
+
     from orchestra_agent.images.blob_server import BlobServer
 
 log = get_logger("agent.images")
@@ -47,6 +49,8 @@ class ClusterImages(NodeImages):
         self._session = session
         self._identity = identity
         self._server: BlobServer | None = None
+        # Gets the server's certificate in advance, because a peer waits only briefly for its first answer.
+        self._certificate_request: asyncio.Task[object] | None = None
         self._is_closed = False
         self.peers = self._find_peers
         self.subscribe(changed)
@@ -136,13 +140,29 @@ class ClusterImages(NodeImages):
         if self._server is not None and self._server.address != address:
             self._server.close()
             self._server = None
+            if self._certificate_request is not None:
+                self._certificate_request.cancel()
         if address and self._server is None:
             from orchestra_agent.images.blob_server import BlobServer
+            from orchestra_agent.masters.identity.serving_certificate import ServingCertificate
+
+            certificate = ServingCertificate(
+                self._identity, self._session, lambda: address, is_for_peers=True
+            )
+
+            async def tls_context() -> "ssl.SSLContext | None":
+                context = await certificate.tls_context()
+                if context is None and self._identity.tls is not None:
+                    raise ConnectionRefusedError("no master has issued the node's serving certificate yet")
+                return context
 
             try:
-                self._server = BlobServer(self._layout.blobs, address, lambda: self._identity.tls)
+                self._server = BlobServer(self._layout.blobs, address, tls_context)
             except OSError as error:
                 log.warning("cannot serve images to other nodes", address=address, error=error)
+                return
+            if self._session.stub is not None:
+                self._certificate_request = asyncio.create_task(certificate.tls_context())
 
     async def _find_peers(self, image_id: str) -> Sequence[str]:
         """Asks the master for the base URLs of other nodes that serve the layers of an image."""

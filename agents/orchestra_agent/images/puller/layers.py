@@ -11,9 +11,12 @@ import threading
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Generator, Sequence
 from contextlib import aclosing, closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
+from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
@@ -192,17 +195,24 @@ async def _chunks(
             yield chunk
 
 
+def peer_endpoint(url: str, masters_tls: Tls | None) -> RegistryEndpoint:
+    """Returns how to reach a peer, given the node's TLS settings for the masters. Raises: RegistryError.
+
+    The URL has the peer's secret. So in a cluster with TLS, the peer must first prove its address.
+    """
+    parts = urlsplit(url)
+    if (parts.scheme == "https") != (masters_tls is not None):
+        raise RegistryError("only one of the two nodes uses TLS")
+    tls = masters_tls and replace(masters_tls, server_name=parts.hostname or "")
+    return RegistryEndpoint(url, tls=tls, in_cluster=True, redirects=False)
+
+
 async def _from_peer(
     url: str, source: PullSource, blob: Descriptor, offset: int
 ) -> AsyncGenerator[bytes, None]:
-    # Peers serve only images of the cluster registry, so `source.endpoints` are the masters. Their TLS
-    # settings have this node's client certificate. The peer's own certificate is not verified, which is safe
-    # because the blob's digest is checked.
-    tls = source.endpoints[0].tls if url.startswith("https:") else None
-    # With `in_cluster`, requests ask for no bearer token, so `scope` is empty.
-    session = RegistrySession(
-        RegistryEndpoint(url, tls=tls, verifies=False, in_cluster=True, redirects=False)
-    )
+    # Peers serve only images of the cluster registry, so `source.endpoints` are the masters. With
+    # `in_cluster`, requests ask for no bearer token, so `scope` is empty.
+    session = RegistrySession(peer_endpoint(url, source.endpoints[0].tls))
     deadline = asyncio.get_running_loop().time() + _PEER_RESPONSE_TIMEOUT_S
     try:
         async with aclosing(

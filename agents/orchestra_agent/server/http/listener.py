@@ -14,8 +14,8 @@ from orchestra_agent.server.http.node_parts import NodeParts
 
 if TYPE_CHECKING:
     from orchestra.pb.streams_v1_pb2 import KubeletRequest
+    from orchestra_agent.masters.identity.serving_certificate import ServingCertificate
     from orchestra_agent.network.pod_network.host_ports import HostPortKey
-    from orchestra_agent.server.http.certificate import ServingCertificate
     from orchestra_agent.server.http.pages import Pages
     from orchestra_agent.server.http.server import HttpsServer
     from orchestra_agent.server.streams.call import StreamCall
@@ -136,9 +136,12 @@ class KubeletApi:
 
     @cached_property
     def _certificate(self) -> "ServingCertificate":
-        from orchestra_agent.server.http.certificate import ServingCertificate
+        from orchestra_agent.masters.identity.serving_certificate import ServingCertificate
 
-        return ServingCertificate(self._parts)
+        parts = self._parts
+        return ServingCertificate(
+            parts.identity, parts.session, lambda: parts.address.value, is_for_peers=False
+        )
 
     @cached_property
     def _pages(self) -> "Pages":

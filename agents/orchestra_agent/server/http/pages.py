@@ -19,7 +19,7 @@ from orchestra.base.log import get_logger
 from orchestra.kubelet.usage_pages import KubeletPages
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra_agent.server.http.certificate import ServingCertificate
+from orchestra_agent.masters.identity.serving_certificate import ServingCertificate
 from orchestra_agent.server.http.health import HealthChecks
 from orchestra_agent.server.http.messages import Request, Response, text_response
 from orchestra_agent.server.monitoring.prometheus import agent_metrics
