@@ -29,6 +29,7 @@ from orchestra_agent.node.damaged_files import move_damaged_files
 from orchestra_agent.node.data_dir import MESH_ADDRESS_FILE, MESH_FOLDER
 from orchestra_agent.node.kubelet_root import prepare_kubelet_root, unmount_kubelet_root
 from orchestra_agent.pod_model.lifecycle import instructions
+from orchestra_agent.pods.managers import node_shutdown
 from orchestra_agent.runtime.contract import RuntimeLost
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
@@ -80,6 +81,7 @@ class Agent:
         hidden = [] if settings.node_log_dir is None else [settings.node_log_dir / "pods"]
         runtime = await LocalRuntime.open(settings.data_dir, settings.runtime, linger_s, hidden)
         stop_containers = False
+        is_shutting_down = False
         network = None
         try:
             recovered = await runtime.recover()
@@ -161,7 +163,8 @@ class Agent:
                     self._stop_pod_updates,
                     self._give_up_long_lease,
                 )
-                stop_containers = await shutdown.run()
+                is_shutting_down = await node_shutdown.is_shutting_down()
+                stop_containers = await shutdown.run(is_shutting_down=is_shutting_down)
         finally:
             parts.memory_trimmer.close()
             parts.tokens.close()
@@ -174,7 +177,7 @@ class Agent:
             if network is not None:
                 if parts.published_ports.actor is not None:
                     parts.published_ports.actor.close()
-                await network.close(remove=stop_containers)
+                await network.close(remove=stop_containers, keeps_mesh=is_shutting_down)
             await runtime.close(stop=stop_containers)
             parts.ports.close()
             if stop_containers:

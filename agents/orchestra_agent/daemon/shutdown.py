@@ -72,12 +72,12 @@ class AgentShutdown:
     close: Callable[[], None]
     give_up_long_lease: Callable[[], Awaitable[None]]
 
-    async def run(self) -> bool:
+    async def run(self, *, is_shutting_down: bool) -> bool:
         """Tells the master that the agent is exiting, and stops or moves the pods if that is needed.
 
-        Returns whether to stop the spawner too.
+        `is_shutting_down` refers to the machine. Returns whether to stop the spawner too.
         """
-        if await node_shutdown.is_shutting_down():
+        if is_shutting_down:
             await self._shut_node_down()
             return True
         if self.settings.stop_pods_on_exit:

@@ -329,10 +329,11 @@ class NodeNetwork:
         task.add_done_callback(self._sync_tasks.discard)
         return task
 
-    async def close(self, *, remove: bool) -> None:
+    async def close(self, *, remove: bool, keeps_mesh: bool = False) -> None:
         """Stops managing the network.
 
         With `remove`, the devices and rules are deleted too. Use that only after all pods have ended.
+        `keeps_mesh` spares the mesh, so that the machine's programs send no plaintext while it shuts down.
         """
         self._fallback.turn_off()
         for task in self._sync_tasks:
@@ -342,7 +343,7 @@ class NodeNetwork:
         if self.mesh.node.actor is not None:
             self.mesh.node.actor.close()
         if remove:
-            await self._setup.remove(with_mesh=True)
+            await self._setup.remove(with_mesh=not keeps_mesh)
 
     # -- the layout --------------------------------------------------------------------------------
 

@@ -155,6 +155,16 @@ def _check(session: Session) -> int:
     return check_agent(session, service.layout)
 
 
+def _guard(session: Session) -> int:
+    layout = _service_from_arguments(session).layout
+    if layout.role != AGENT:
+        raise UsageError("only an agent encrypts the traffic between nodes")
+    from orchestra.cli.install.guarding import guard_agent
+
+    session.print_line(guard_agent(layout))
+    return 0
+
+
 def _subcommand(name: str, summary: str, handler: Callable[[Session], int], *flags: Flag) -> Command:
     example = f"# For this machine's agent\norchestra service {name} agent"
     return Command(
@@ -218,6 +228,12 @@ COMMANDS = (
             ),
             _subcommand(
                 "uninstall", "Stop and remove the service. Its configuration, data and pods stay.", _uninstall
+            ),
+            _subcommand(
+                "guard",
+                "Block unencrypted traffic to the nodes that the agent reaches by WireGuard. The installed "
+                "service runs this at boot, before the network is up.",
+                _guard,
             ),
             _subcommand(
                 "supervise",

@@ -94,6 +94,48 @@ WantedBy=multi-user.target
 """
 
 
+def systemd_guard_unit(layout: ServiceLayout, program: str) -> str:
+    """Returns the text of the unit that runs before the network is up. Source: systemd.special(7)."""
+    return f"""\
+{_header(layout)}
+[Unit]
+Description=Orchestra's block of plaintext to other nodes
+DefaultDependencies=no
+Wants=network-pre.target
+Before=network-pre.target {layout.unit.name}
+# nftables.service flushes all rules.
+After=local-fs.target nftables.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+TimeoutStartSec={STOP_SECONDS}
+ExecStart={program} service guard {layout.role}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def openrc_guard_script(layout: ServiceLayout, program: str) -> str:
+    """Returns the text of the init script that runs before the network is up."""
+    return f"""\
+#!/sbin/openrc-run
+{_header(layout)}
+description="Orchestra's block of plaintext to other nodes"
+
+depend() {{
+    need localmount
+    after firewall
+    before net
+}}
+
+start() {{
+    {program} service guard {layout.role}
+}}
+"""
+
+
 def openrc_script(layout: ServiceLayout, program: str) -> str:
     """Returns the text of a role's OpenRC init script. Source: openrc-run(8), supervise-daemon(8)."""
     # An agent starts after the master of the same machine, and so stops before it.
@@ -128,4 +170,5 @@ reload() {{
 
 def cron_file(layout: ServiceLayout, program: str) -> str:
     """Returns the text of the cron file that starts a role at boot. Source: crontab(5)."""
-    return f"{_header(layout)}\n@reboot root {program} service start {layout.role} >/dev/null\n"
+    guard = f"{program} service guard agent >/dev/null; " if layout.role == "agent" else ""
+    return f"{_header(layout)}\n@reboot root {guard}{program} service start {layout.role} >/dev/null\n"

@@ -56,6 +56,9 @@ class ServiceLayout:
         self.unit = root / f"etc/systemd/system/{name}.service"
         self.init_script = root / f"etc/init.d/{name}"
         self.cron = root / f"etc/cron.d/{name}"
+        # The unit or init script that runs `orchestra service guard` at boot. Only an agent has one.
+        self.guard_unit = root / f"etc/systemd/system/{name}-guard.service"
+        self.guard_script = root / f"etc/init.d/{name}-guard"
         # Without systemd, Orchestra's own supervisor (`supervisor.py`) runs the service and restarts it. Only
         # then do these exist: the supervisor's state and sd_notify socket, and the current and previous log.
         self.state = root / f"run/{name}.state"

@@ -84,9 +84,9 @@ class SystemService(ABC):
     def follow_command(self, lines: int) -> list[str]:
         """Returns a command that prints the end of the log and then follows it."""
 
-    def _write_definition(self, text: str, mode: int = 0o644) -> None:
-        """Writes the definition file if its text differs. The write is atomic, even in a power cut."""
-        path = self.definition_path
+    def _write_definition(self, text: str, mode: int = 0o644, path: Path | None = None) -> None:
+        """Writes the definition file, or `path`, if its text differs. That is atomic, even in a power cut."""
+        path = path or self.definition_path
         if path.exists() and path.read_bytes() == text.encode():
             return
         path.parent.mkdir(parents=True, exist_ok=True)

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services import supervisor
-from orchestra.hosts.services.definitions import cron_file, openrc_script, program_in
-from orchestra.hosts.services.layout import SERVICE_ENVIRONMENT, ServiceLayout
+from orchestra.hosts.services.definitions import cron_file, openrc_guard_script, openrc_script, program_in
+from orchestra.hosts.services.layout import AGENT, SERVICE_ENVIRONMENT, ServiceLayout
 from orchestra.hosts.services.log_file import last_lines
 from orchestra.hosts.services.service import ServiceStatus, SystemService, run_command, running_status
 from orchestra.hosts.services.state import (
@@ -150,14 +150,19 @@ class OpenRcService(SupervisedService):
     def install(self, program: str) -> str:
         self._write_definition(openrc_script(self.layout, program), 0o755)
         run_command("rc-update", "add", self.layout.name, "default")
+        if self.layout.role == AGENT:
+            self._write_definition(openrc_guard_script(self.layout, program), 0o755, self.layout.guard_script)
+            run_command("rc-update", "add", self.layout.guard_script.name, "boot")
         # Force a rebuild of OpenRC's dependency cache. OpenRC compares modification times in whole seconds,
         # and may otherwise miss the new script.
         run_command("rc-update", "--update")
         return f"OpenRC keeps the {self.layout.role} running and starts it at boot ({self.definition_path})"
 
     def uninstall(self) -> None:
-        for link in self.layout.root.glob(f"etc/runlevels/*/{self.layout.name}"):
-            run_command("rc-update", "del", self.layout.name, link.parent.name)
+        for name in (self.layout.name, self.layout.guard_script.name):
+            for link in self.layout.root.glob(f"etc/runlevels/*/{name}"):
+                run_command("rc-update", "del", name, link.parent.name)
+        self.layout.guard_script.unlink(missing_ok=True)
         super().uninstall()
 
     def stop(self) -> None:

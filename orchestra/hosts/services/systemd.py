@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.services.definitions import systemd_unit
+from orchestra.hosts.services.definitions import systemd_guard_unit, systemd_unit
+from orchestra.hosts.services.layout import AGENT
 from orchestra.hosts.services.service import (
     CommandTimeout,
     ServiceStatus,
@@ -41,11 +42,18 @@ class SystemdService(SystemService):
     def install(self, program: str) -> str:
         """Writes and enables a unit that runs `program`, the path of `orchestra`. Returns a message."""
         self._write_definition(systemd_unit(self.layout, program))
+        units = [self.definition_path.name]
+        if self.layout.role == AGENT:
+            self._write_definition(systemd_guard_unit(self.layout, program), path=self.layout.guard_unit)
+            units.append(self.layout.guard_unit.name)
         # `enable` also makes systemd reload its unit files.
-        self._systemctl("enable")
+        run_command("systemctl", "enable", *units)
         return f"systemd keeps the {self.layout.role} running and starts it at boot ({self.definition_path})"
 
     def uninstall(self) -> None:
+        if self.layout.guard_unit.exists():
+            run_command("systemctl", "disable", "--now", self.layout.guard_unit.name)
+            self.layout.guard_unit.unlink()
         if self.definition_path.exists():
             self.stop()
             self._systemctl("disable", "--no-reload")

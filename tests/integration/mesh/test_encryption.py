@@ -4,13 +4,14 @@ import os
 import select
 import signal
 import socket
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.objects.exposure.policy import ROUTED_NETWORKS
-from orchestra_agent.network.mesh import keys
+from orchestra_agent.network.mesh import keys, saved_guard
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
@@ -25,7 +26,7 @@ from tests.integration.mesh.clusters import (
     wait_for_kinds,
     wait_for_pods_to_connect,
 )
-from tests.integration.netns_cluster import until
+from tests.integration.netns_cluster import ORCHESTRA, until
 from tests.integration.sites_cluster import SitesCluster
 from tests.needs import needs_sites
 from tests.waiting import DEADLINE_SECONDS
@@ -179,6 +180,24 @@ def reply_of_published_port(cluster: SitesCluster, client: str, host: str) -> by
             return connection.recv(len(PAYLOAD), socket.MSG_WAITALL)
 
 
+def can_send(cluster: SitesCluster, machine: str, other: str) -> bool:
+    with cluster.network.entered(machine), socket.socket(type=socket.SOCK_DGRAM) as sender:
+        try:
+            sender.sendto(b"?", (cluster.network.address(other), DATAGRAM_PORT))
+        except OSError:
+            return False
+    return True
+
+
+def run_guard(cluster: SitesCluster, machine: str) -> None:
+    """Runs `orchestra service guard` with an /etc that has only the agent's settings."""
+    script = 'mount -t tmpfs etc /etc; mkdir /etc/orchestra; echo "$0" >/etc/orchestra/agent.yaml; exec "$@"'
+    command = (sys.executable, "-P", "-c", ORCHESTRA, "service", "guard", "agent")
+    cluster.run(
+        machine, "unshare", "-m", "sh", "-ec", script, f"data-dir: {cluster.directory / machine}", *command
+    )
+
+
 def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: Path):
     with SitesCluster(tmp_path, [Lan("home", ["pi1", "pi2", "container"])]) as cluster:
         cluster.up(["pi1"], ["pi1", "pi2"])
@@ -215,6 +234,17 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
                 assert reply_of_published_port(cluster, client="pi1", host="pi2") == PAYLOAD
             assert not any(PAYLOAD in packet for packet in capture.packets())
 
+            # A boot leaves neither the agent nor its rules, until the init system runs `service guard`.
+            cluster.stop("pi2")
+            cluster.run("pi2", "ip", "rule", "flush", "protocol", "79")
+            cluster.run("pi2", "nft", "flush", "ruleset")
+            assert can_send(cluster, "pi2", "pi1")
+            run_guard(cluster, "pi2")
+            assert not can_send(cluster, "pi2", "pi1")
+            cluster.start_agent("pi2")
+            until(lambda: can_send(cluster, "pi2", "pi1"))
+            assert not is_visible_on_the_lan(connection)
+
             # Another machine on the LAN, here the router, cannot inject packets for pods.
             with cluster.in_pod("pi2"):
                 receiver = socket.socket(type=socket.SOCK_DGRAM)
@@ -234,6 +264,7 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
                             "orchestra-mesh" not in cluster.run(machine, "nft", "list", "tables")
                         )
                     )
+                    until(lambda machine=machine: not saved_guard.exists(tmp_path / machine))
                     assert "orchw" not in cluster.run(machine, "ip", "link")
                     assert "proto 79" not in cluster.run(machine, "ip", "rule")
                 outsider.sendto(b"afterwards", (pods["pi2"], DATAGRAM_PORT))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.hosts.services.definitions import systemd_unit
+from orchestra.hosts.services.definitions import systemd_guard_unit, systemd_unit
 from orchestra.hosts.services.layout import ROLES, ServiceLayout
 from tests.needs import require
 
@@ -20,6 +20,8 @@ def test_systemd_verifies_the_units(tmp_path: Path, mistake: str) -> None:
     require("systemd-analyze")
     for layout in map(ServiceLayout, ROLES):
         (tmp_path / layout.unit.name).write_text(systemd_unit(layout, ORCHESTRA) + mistake)
+    agent = ServiceLayout("agent")
+    (tmp_path / agent.guard_unit.name).write_text(systemd_guard_unit(agent, ORCHESTRA))
     done = subprocess.run(
         ["systemd-analyze", "verify", *tmp_path.glob("*.service")],
         capture_output=True,

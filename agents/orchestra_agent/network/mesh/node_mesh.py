@@ -23,7 +23,7 @@ from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.mesh import guard, keys, other_vpns, routes
+from orchestra_agent.network.mesh import guard, keys, other_vpns, routes, saved_guard
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.endpoint_names import EndpointNames
@@ -82,6 +82,7 @@ class NodeMesh(Actor):
         self._socket_binding = (0, IPv4Address(0))
         # The commands that have created the present nftables table.
         self._guard_commands: list[str] = []
+        self._is_guard_saved = False
         # Why the node has no working WireGuard device; "" if it has one, or is not a member.
         self.error = ""
         # Held while anything in the kernel is changed.
@@ -199,10 +200,12 @@ class NodeMesh(Actor):
             self._context.on_change()
 
     async def _leave(self) -> None:
-        if self._finder is not None or self._context.address.mesh_address:
+        data_dir = self._context.settings.data_dir
+        if self._finder is not None or self._context.address.mesh_address or saved_guard.exists(data_dir):
             self.close()
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
+            await in_thread(saved_guard.delete, data_dir)
             self._finder = None
             self._guard_commands = []
 
@@ -279,6 +282,17 @@ class NodeMesh(Actor):
             if commands != self._guard_commands or not self._has_guard():
                 nftables.commit(commands)
                 self._guard_commands = commands
+                self._is_guard_saved = False
+            self._save_guard()
+
+    def _save_guard(self) -> None:
+        try:
+            if not self._is_guard_saved:
+                saved_guard.save(self._context.settings.data_dir, self._guard_commands)
+                self._is_guard_saved = True
+        except OSError as error:
+            # A full disk must not end the mesh. The next repair tries again.
+            log.warning("cannot save the rules that block plaintext at the next boot", why=error)
 
     def _has_guard(self) -> bool:
         return nftables.has_rules(0, self._context.names.mesh_table, guard.CHAIN)
