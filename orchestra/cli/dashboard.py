@@ -10,23 +10,21 @@ import asyncio
 import base64
 import contextlib
 import hashlib
+import html
 import os
 import re
 import socket
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port
-from orchestra.base.system.local_sockets import peer_socket_owner
 from orchestra.cli.relay import CHUNK_BYTES, PROBE_TIMEOUT_SECONDS, MasterRelay
 
 HOST: Final = "127.0.0.1"
-# The command launches the browser with a URL that has this path. It does not pass the secret sign-in link,
-# because on Linux every user can read a process's arguments. The relay redirects a request for this path to
-# the link, but only if the request comes from the OS user who started the relay.
-OPEN_PATH: Final = "/open"
 # The page holds a WebSocket to this path, and discards its session when the relay has ended.
 _PRESENCE_PATH: Final = "/dashboard/relay"
 # From RFC 6455, section 1.3.
@@ -44,11 +42,25 @@ def sign_in_link(page: str, code: str, namespace: str = "") -> str:
     return f"{page}#{urlencode({'code': code, **({'namespace': namespace} if namespace else {})})}"
 
 
-def _response(status: str, text: str = "", location: str = "") -> bytes:
+@contextlib.contextmanager
+def opening_page(link: str) -> Iterator[str]:
+    """Yields the URL of a file that only this user can read, and that redirects a browser to the link.
+
+    On Linux every user can read a browser's arguments, so the secret link must not be among them. The file
+    is in the home directory if possible, and not hidden, because a browser in a snap can read no other.
+    """
+    home = os.path.expanduser("~")
+    folder = home if os.access(home, os.W_OK) else None
+    with tempfile.NamedTemporaryFile("w", prefix="orchestra-sign-in-", suffix=".html", dir=folder) as page:
+        page.write(f'<!doctype html><meta http-equiv="refresh" content="0;url={html.escape(link)}">\n')
+        page.flush()
+        yield Path(page.name).as_uri()
+
+
+def _response(status: str, text: str = "") -> bytes:
     body = text.encode()
     head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n"
-    head += f"Location: {location}\r\n" if location else "Content-Type: text/plain; charset=utf-8\r\n"
-    return f"{head}\r\n".encode() + body
+    return f"{head}Content-Type: text/plain; charset=utf-8\r\n\r\n".encode() + body
 
 
 def _websocket_handshake(request: bytes) -> bytes:
@@ -64,12 +76,11 @@ class BrowserRelay(MasterRelay):
     """Relays a browser's connections to a ready master.
 
     `authorities` has the PEM certificates of the cluster's certificate authorities. If it is empty, the relay
-    speaks plain HTTP to the masters too. OPEN_PATH redirects to the sign-in `link`, but only once.
+    speaks plain HTTP to the masters too.
     """
 
-    def __init__(self, masters: Sequence[str], authorities: bytes, link: str) -> None:
+    def __init__(self, masters: Sequence[str], authorities: bytes) -> None:
         super().__init__(masters)
-        self._link = link
         self._tls = None
         if authorities:
             from orchestra.aio.rpc.contract import Tls
@@ -85,22 +96,12 @@ class BrowserRelay(MasterRelay):
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
                 first = await loop.sock_recv(client, CHUNK_BYTES)
-            if first.startswith(f"GET {OPEN_PATH} ".encode()):
-                await loop.sock_sendall(client, _response("302 Found", location=self._location_for(client)))
-            elif first.startswith(f"GET {_PRESENCE_PATH} ".encode()):
+            if first.startswith(f"GET {_PRESENCE_PATH} ".encode()):
                 await loop.sock_sendall(client, _websocket_handshake(first))
                 # The page sends nothing but the frame that closes the socket.
                 await loop.sock_recv(client, CHUNK_BYTES)
             elif first:
                 await self._relay(client, first)
-
-    def _location_for(self, client: socket.socket) -> str:
-        """Returns the sign-in link if it is unused and the client has our uid, else the dashboard's path."""
-        owner = peer_socket_owner(client.getsockname(), client.getpeername()) if self._link else None
-        if owner is None or owner.uid != os.getuid():
-            return "/dashboard/"
-        link, self._link = self._link, ""
-        return link
 
     async def _relay(self, client: socket.socket, first: bytes) -> None:
         """Copies bytes between the browser and a master. `first` was already received from the browser."""

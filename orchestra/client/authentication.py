@@ -26,15 +26,17 @@ class Anonymous(NamedTuple):
     authorities: bytes = b""
 
     def tls(self, address: str) -> "Tls | None":
-        return cluster_tls(self.authorities) if self.authorities else None
+        return cluster_tls(self.authorities, is_anonymous=True) if self.authorities else None
 
     def metadata(self) -> tuple[tuple[str, str], ...]:
         return ()
 
 
-def cluster_tls(authorities: bytes, certificate: bytes = b"", key: bytes = b"") -> "Tls":
+def cluster_tls(
+    authorities: bytes, certificate: bytes = b"", key: bytes = b"", *, is_anonymous: bool = False
+) -> "Tls":
     """Returns the TLS settings for calling any master of a cluster."""
     from orchestra.aio.rpc.contract import Tls
 
     # Every master's certificate has this fixed DNS name, because its address may change.
-    return Tls(authorities, certificate, key, server_name=CLUSTER_TLS_NAME)
+    return Tls(authorities, certificate, key, server_name=CLUSTER_TLS_NAME, prefers_local=is_anonymous)

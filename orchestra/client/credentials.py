@@ -27,7 +27,7 @@ class Credentials(NamedTuple):
     """How a client authenticates the server and itself.
 
     Without any credentials, a client uses no TLS. Such a client is accepted if the cluster's authentication
-    is off. By default, it is also accepted if it runs on the master's machine, as root or the master's user.
+    is off. On the master's machine, root and the master's user are also accepted, at its local socket.
 
     authorities, certificate, key: the trusted CA certificates, the client certificate and its key, as PEM.
     token, token_file: a bearer token, or a file with one. The file is read for each call, since a pod's token
@@ -60,9 +60,10 @@ class Credentials(NamedTuple):
         Raises: UsageError if there are no CA certificates, which TLS needs, but there is a client certificate
         or a token would be sent to another machine.
         """
-        if self.authorities:
-            return cluster_tls(self.authorities, self.certificate, self.key)
         has_token = self.token or self.token_file or self.login_file
+        if self.authorities:
+            is_anonymous = not (has_token or self.certificate)
+            return cluster_tls(self.authorities, self.certificate, self.key, is_anonymous=is_anonymous)
         if self.certificate or (has_token and not is_loopback(address)):
             raise UsageError(
                 "credentials need the cluster's authority: set --certificate-authority or "

@@ -11,6 +11,7 @@ import random
 import time
 from functools import partial
 
+from orchestra.aio.rpc.contract import LocalAccess
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
@@ -67,7 +68,8 @@ async def open_gate(settings: MasterSettings, *, is_new: bool) -> Gate:
     if has_unknown_ip:
         hosts += machine_addresses()
     keys = MasterKeys(settings.name, path, hosts, stored or pb.MasterKeys())
-    return Gate(keys, settings.caller_limits, AuditLog(settings.audit), trusts_local=settings.trusts_local)
+    local_access = LocalAccess(settings.advertise) if settings.trusts_local else None
+    return Gate(keys, settings.caller_limits, AuditLog(settings.audit), local_access=local_access)
 
 
 def _belongs_to_cluster(stored: pb.MasterKeys, settings: MasterSettings) -> bool:

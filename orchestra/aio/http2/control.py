@@ -29,7 +29,12 @@ class ControlFrames:
     """
 
     def __init__(
-        self, client: bool, limits: Http2Limits, sender: Sender, overhead: OverheadLimiter, may_stall: bool
+        self,
+        client: bool,
+        limits: Http2Limits,
+        sender: Sender,
+        overhead: OverheadLimiter,
+        extensions: dict[int, int],
     ) -> None:
         self._client = client
         self._sender = sender
@@ -38,6 +43,8 @@ class ControlFrames:
         self.peer_streams_max = frames.STREAM_ID_MAX
         # Whether the client has announced that it may be too busy to answer pings.
         self.peer_may_stall = False
+        # The server's values of the settings LOCAL_SOCKET.
+        self.peer_local_socket: dict[int, int] = {}
         # The highest ID of a stream that the peer has opened.
         self.last_peer_stream_id = 0
         # Some gRPC clients ping after each response, to measure bandwidth. Acknowledging each ping at once
@@ -49,7 +56,7 @@ class ControlFrames:
         # A ping that arrives before this time has its acknowledgment delayed.
         self._delays_pings_until = 0.0
         # Whether the peer's first SETTINGS frame has arrived.
-        self._is_ready = False
+        self.is_ready = False
         # Whether `drain()` waits for the acknowledgment of its ping.
         self._is_draining = False
         # Whether the final GOAWAY has been sent.
@@ -59,9 +66,8 @@ class ControlFrames:
             frames.INITIAL_WINDOW_SIZE: limits.stream_window_bytes,
             frames.MAX_FRAME_SIZE: limits.frame_bytes_max,
             frames.MAX_HEADER_LIST_SIZE: limits.header_list_bytes_max,
+            **extensions,
         }
-        if may_stall:
-            own_settings[frames.MAY_STALL] = 1
         if client:
             own_settings[frames.ENABLE_PUSH] = 0
             own_settings.pop(frames.MAX_CONCURRENT_STREAMS)
@@ -100,8 +106,8 @@ class ControlFrames:
         for setting, value in struct.iter_unpack(">HI", payload):
             self._apply_setting(setting, value)
         self._sender.output.append(frames.frame(frames.SETTINGS, ACK, 0))
-        if not self._is_ready:
-            self._is_ready = True
+        if not self.is_ready:
+            self.is_ready = True
             self._sender.events.append((READY, None, None, False))
         # A larger INITIAL_WINDOW_SIZE may have unblocked queued data.
         self._sender.send_pending()
@@ -120,6 +126,8 @@ class ControlFrames:
             self.peer_streams_max = value
         elif setting == frames.MAY_STALL:
             self.peer_may_stall = bool(value) and not self._client
+        elif setting in frames.LOCAL_SOCKET:
+            self.peer_local_socket[setting] = value
         elif setting == frames.INITIAL_WINDOW_SIZE:
             self._sender.resize_windows(value)
         elif setting == frames.MAX_FRAME_SIZE:

@@ -44,6 +44,8 @@ MAX_HEADER_LIST_SIZE: Final = 0x6
 # Orchestra's own setting, which other servers ignore (RFC 9113 §5.5). With it, a client that may be too busy
 # to answer PING frames asks the server to keep the connection open even if a PING goes unanswered.
 MAY_STALL: Final = 0xF0C0
+# Orchestra's own settings with which a master offers its local socket.
+LOCAL_SOCKET: Final = (0xF0C1, 0xF0C2, 0xF0C3)
 
 # A frame header: the 24-bit length and the 8-bit type as one number, the flags, and the stream ID.
 HEADER: Final = struct.Struct(">IBI")

@@ -24,6 +24,8 @@ from orchestra.aio.http2.grpc.metadata import Metadata
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, FAILOVER_KEEPALIVE, RESPONSE_BYTES_MAX
+from orchestra.aio.rpc.local_socket import connect_offered, offer_in
+from orchestra.base.system.portability import IS_LINUX
 
 if TYPE_CHECKING:
     from orchestra.aio.rpc.contract import Tls
@@ -64,10 +66,12 @@ class BlockingChannel:
         seconds: tuple[float, float] | None = None,
         *,
         has_others: bool = False,
+        prefers_local: bool = False,
     ) -> None:
         """Connects to HOST:PORT. `seconds` holds the timeouts for connecting and for a response.
 
         has_others: the caller has other servers to try, so give up sooner if this one sends nothing.
+        prefers_local: use the master's local socket even in an open cluster.
         """
         connect_seconds, self._response_seconds = seconds or (CONNECT_SECONDS, ANSWER_SECONDS)
         # The timeout of one read. It becomes `_response_seconds` once the server has sent its first bytes.
@@ -90,6 +94,31 @@ class BlockingChannel:
         self._scheme = b"http" if tls is None else b"https"
         if tls is not None:
             self._start_tls(tls)
+        if IS_LINUX and (tls is None or tls.prefers_local):
+            try:
+                self._follow_offer(tls, prefers_local=prefers_local)
+            except BaseException:
+                self._socket.close()
+                raise
+
+    def _follow_offer(self, tls: "Tls | None", *, prefers_local: bool) -> None:
+        """Waits for the server's settings, and moves to the local socket if they offer one."""
+        control = self._http2.control
+        try:
+            while not control.is_ready:
+                self._write_and_read(None, self._read_timeout_seconds)
+            offer = offer_in(control.peer_local_socket)
+            if offer is None or not (offer.is_required or prefers_local):
+                return
+            local = connect_offered(offer, self._socket, self._authority)
+        except (OSError, Http2Error) as error:
+            raise BlockingCallError("no valid response arrived") from error
+        if local is not None:
+            self._socket.close()
+            self._socket = local
+            self._http2 = Http2Connection(client=True)
+            if tls is not None:
+                self._start_tls(tls)
 
     def _start_tls(self, tls: "Tls") -> None:
         import ssl
@@ -108,9 +137,9 @@ class BlockingChannel:
                 raise BlockingCallError("it has ended the TLS handshake") from error
 
     @property
-    def socket_addresses(self) -> tuple[Any, Any]:
-        """The local and the remote address of the socket. Raises: OSError."""
-        return self._socket.getsockname(), self._socket.getpeername()
+    def local_socket(self) -> socket.socket | None:
+        """The connection, if it is at a master's local socket."""
+        return self._socket if self._socket.family == socket.AF_UNIX else None
 
     def close(self) -> None:
         self._socket.close()
@@ -169,7 +198,7 @@ class BlockingChannel:
             stream, MessageBuffer(sender, stream, RESPONSE_BYTES_MAX, single=is_unary, compressible=True)
         )
 
-    def _write_and_read(self, call: "_Response", seconds: float) -> None:
+    def _write_and_read(self, call: "_Response | None", seconds: float) -> None:
         """Writes all pending output, reads from the socket once, and passes the resulting events to `call`.
 
         Raises: BlockingCallError, OSError, Http2Error, BadMessage.
@@ -183,7 +212,7 @@ class BlockingChannel:
         if not data:
             raise BlockingCallError(causes.CLOSED)
         for kind, stream, value, ended in http2.receive(data, time.monotonic()):
-            if stream is call.stream and call.trailers is None:
+            if call is not None and stream is call.stream and call.trailers is None:
                 call.handle_event(kind, value, ended)
         # `receive` does not raise an HTTP/2 connection error, but stores it in `failure`.
         if http2.failure is not None:

@@ -79,18 +79,27 @@ class RequestOrigin:
         "authority",
         "has_tls",
         "keepalive",
+        "local_uid",
         "pause_ms_max",
         "ping_timeout_ms_min",
         "socket",
         "state",
     )
 
-    def __init__(self, socket: Any = None, has_tls: bool = False, authority: bytes | None = None) -> None:
+    def __init__(
+        self,
+        socket: Any = None,
+        has_tls: bool = False,
+        authority: bytes | None = None,
+        local_uid: int | None = None,
+    ) -> None:
         # The socket, or None with the grpcio engine, which does not expose it.
         self.socket = socket
         self.has_tls = has_tls
         # The CA certificate (DER) that verified the client's certificate, or None if the client sent none.
         self.authority = authority
+        # The caller's Unix user, if it is a host process of root or of the server's user at the local socket.
+        self.local_uid = local_uid
         # The authenticated caller, as cached by the server's AccessGuard. None until it is known.
         self.state: Any = None
         # A handler may set this to override the server's keep-alive for this connection. grpcio ignores it.
@@ -301,6 +310,16 @@ class Tls:
     # A client's additional check. It receives the server's certificate and the CA certificate at the end of
     # its chain, both as DER. It returns a reason to reject the server, or "" to accept it.
     check: Callable[[bytes, bytes], str] | None = None
+    # Whether a client moves to a master's local socket, as one without TLS does.
+    prefers_local: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class LocalAccess:
+    """Gives a server a local socket."""
+
+    # The HOST:PORT at which other machines reach the server, or "".
+    advertised: str = ""
 
 
 class AccessGuard(Protocol):
@@ -314,6 +333,11 @@ class AccessGuard(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether it admits every caller. If not, the server must use the engine that exposes connections."""
+        ...
+
+    @property
+    def local_access(self) -> LocalAccess | None:
+        """None if callers on this machine need credentials too."""
         ...
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:

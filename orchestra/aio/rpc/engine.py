@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.rpc.contract import Channel, EngineServer, Method, Tls
+from orchestra.aio.rpc.contract import Channel, EngineServer, LocalAccess, Method, Tls
 from orchestra.aio.rpc.limits import Keepalive
 from orchestra.base.errors import UsageError
 
@@ -27,13 +27,25 @@ def new_channel(
     """Returns a channel of the configured engine. Without `tls` it uses plain text. Raises: UsageError."""
     # Connections within a cluster (`server_name`) need TLS settings that grpcio does not offer, such as never
     # matching the name against a certificate's Common Name.
-    if _uses_own_engine() or (tls is not None and tls.server_name) or _needs_system_resolver(target):
+    if (
+        _uses_own_engine()
+        or (tls is not None and tls.server_name)
+        or _needs_system_resolver(target)
+        or needs_local_socket(tls)
+    ):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
     from orchestra.aio.rpc.grpcio.channel import GrpcioChannel
 
     return GrpcioChannel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
+
+
+def needs_local_socket(tls: Tls | None) -> bool:
+    """Whether a channel may have to follow a master's offer of its local socket, which grpcio cannot."""
+    from orchestra.aio.rpc.local_socket import has_local_master
+
+    return (tls is None or tls.prefers_local) and has_local_master()
 
 
 def new_server(
@@ -46,6 +58,7 @@ def new_server(
     tls: Tls | None = None,
     needs_origin: bool = False,
     web: "HttpHandler | None" = None,
+    local_access: LocalAccess | None = None,
 ) -> EngineServer:
     """Returns a server of the configured engine.
 
@@ -56,6 +69,7 @@ def new_server(
         read its client certificate. Servers that authenticate their callers set it. It forces Orchestra's own
         engine, because grpcio does not expose connections.
     web: the handler for HTTP requests that are not gRPC calls.
+    local_access: ignored by grpcio, which serves only open clusters.
     Raises: UsageError.
     """
     if _uses_own_engine() or needs_origin:
@@ -72,6 +86,7 @@ def new_server(
             # to make room for a new one. That suits the servers that authenticate their callers.
             is_guarded=needs_origin,
             web=web,
+            local_access=local_access,
         )
     if tls is not None:
         raise UsageError(f"only the engine {HTTP2} serves TLS: unset {ENGINE_VARIABLE}")

@@ -185,7 +185,9 @@ class RpcServer:
         if self._guard is None:
             return self._make_server()
         # The guard reads the client certificate from a call's origin.
-        server = self._make_server(tls=self._guard.tls, needs_origin=not self._guard.is_open)
+        server = self._make_server(
+            tls=self._guard.tls, needs_origin=not self._guard.is_open, local_access=self._guard.local_access
+        )
         self._guard.on_renewal(server.renew_tls)
         return server
 

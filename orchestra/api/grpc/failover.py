@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any, Final
 
-from orchestra.aio.rpc.contract import AccessGuard, Context, Method, Tls
+from orchestra.aio.rpc.contract import AccessGuard, Context, LocalAccess, Method, Tls
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS
 from orchestra.aio.rpc.server import TrackedCall, end_call
 from orchestra.aio.rpc.status import abort
@@ -49,6 +49,10 @@ class FailoverGuard:
     @property
     def is_open(self) -> bool:
         return self._guard.is_open
+
+    @property
+    def local_access(self) -> LocalAccess | None:
+        return self._guard.local_access
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         self._guard.on_renewal(renew)

@@ -10,6 +10,7 @@ The parameter `session` is unrelated to the browser session.
 """
 
 import asyncio
+import contextlib
 import socket
 from typing import Final
 from urllib.parse import urlsplit
@@ -20,7 +21,7 @@ from orchestra.base.addresses import host_port, is_loopback
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.base.system.portability import IS_LINUX, has_screen, socket_error_message
 from orchestra.cli.command import Command
-from orchestra.cli.dashboard import HOST, OPEN_PATH, BrowserRelay, sign_in_link
+from orchestra.cli.dashboard import HOST, BrowserRelay, opening_page, sign_in_link
 from orchestra.cli.flags import Flag
 from orchestra.cli.relay import marked_as_relay
 from orchestra.cli.session import Session
@@ -87,16 +88,10 @@ async def _dashboard(session: Session) -> int:
         link = sign_in_link(f"{origin}/dashboard/", browser_session.code, namespace)
         try:
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
-                # On Linux, every user can read the browser's command line, so the secret link must not be in
-                # it. The browser gets the relay's URL with OPEN_PATH (/open) instead. The relay redirects
-                # that to `link`, only once and only for a process of our own Unix user. On other systems, the
-                # browser gets the link itself, and the relay redirects nothing.
-                relay = BrowserRelay(masters, ca_certificates, link=link if IS_LINUX else "")
+                relay = BrowserRelay(masters, ca_certificates)
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
-                await first_of(
-                    relay.serve(listener), _open_browser(session, origin + OPEN_PATH if IS_LINUX else link)
-                )
+                await first_of(relay.serve(listener), _open_browser(session, link))
         finally:
             await _sign_out(session, browser_session.id)
     return 0
@@ -110,14 +105,16 @@ async def _create_session(session: Session) -> CreateSessionResponse:
     return created
 
 
-async def _open_browser(session: Session, address: str) -> None:
+async def _open_browser(session: Session, link: str) -> None:
     """Opens a browser if the machine has a screen, and then waits until it is cancelled."""
-    if session.options.browser and has_screen():
-        import webbrowser
+    with contextlib.ExitStack() as stack:
+        if session.options.browser and has_screen():
+            import webbrowser
 
-        if not await in_daemon_thread(lambda: webbrowser.open(address)):
-            session.warn("No browser could be started: open the link yourself.")
-    await asyncio.Event().wait()
+            address = stack.enter_context(opening_page(link)) if IS_LINUX else link
+            if not await in_daemon_thread(lambda: webbrowser.open(address)):
+                session.warn("No browser could be started: open the link yourself.")
+        await asyncio.Event().wait()
 
 
 async def _sign_out(session: Session, browser_session_id: str) -> None:

@@ -49,6 +49,8 @@ class RegistryEndpoint:
     mirrored_registry: str = ""
     # The path of a Unix socket to connect to instead of the URL's host.
     socket: str = ""
+    # The address of a master that is called without credentials, and so at its local socket if that is here.
+    master: str = ""
     # Whether the client follows redirects.
     redirects: bool = True
     # Whether there is another server to try. If so, a server error from this one is not retried.
@@ -66,4 +68,11 @@ def master_endpoint(
     """
     socket = address.removeprefix("unix:") if address.startswith("unix:") else ""
     url = f"{'https' if tls else 'http'}://{'localhost' if socket else address}/v2"
-    return RegistryEndpoint(url, tls=tls, headers=tuple(metadata), in_cluster=True, socket=socket)
+    return RegistryEndpoint(
+        url,
+        tls=tls,
+        headers=tuple(metadata),
+        in_cluster=True,
+        socket=socket,
+        master=address if tls is None or tls.prefers_local else "",
+    )

@@ -20,6 +20,8 @@ from yarl import URL
 from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.http2.certificates import cause_of, client_context
+from orchestra.aio.rpc.limits import SESSION_KEEPALIVE
+from orchestra.aio.rpc.local_socket import has_local_master
 from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution import tokens
 from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
@@ -34,6 +36,20 @@ Origin = tuple[str, str | None, int | None]
 _REDIRECTS: Final = (301, 302, 303, 307, 308)
 _REDIRECTS_MAX: Final = 10
 _ERROR_BODY_BYTES_MAX: Final = 1 << 16
+
+
+async def _local_socket_of(master: str, tls: Tls | None) -> str:
+    """Returns the name of the local socket at which a master requires calls without credentials, or ""."""
+    if not master or not has_local_master():
+        return ""
+    from orchestra.aio.rpc.http2.channel import Http2Channel
+
+    # If the master does not answer, the request itself finds out why.
+    with contextlib.suppress(ConnectionRefusedError):
+        async with Http2Channel(master, keepalive=SESSION_KEEPALIVE, tls=tls) as channel:
+            await channel.connected()
+            return channel.local_socket
+    return ""
 
 
 class RegistrySession:
@@ -54,8 +70,8 @@ class RegistrySession:
         with as_registry_errors(endpoint.url):
             self._root = URL(endpoint.url)
         self.name = endpoint.socket or self._root.host_port_subcomponent or endpoint.url
-        # The connection pools: one for each SOCKS proxy, and one under None for all other requests.
-        self._http: dict[URL | None, aiohttp.ClientSession] = {}
+        # The connection pools: one for each SOCKS proxy and Unix socket, and one under "" for the rest.
+        self._http: dict[URL | str, aiohttp.ClientSession] = {}
         # The value of the Authorization header for each server and scope.
         self._authorizations: dict[tuple[Origin, str], str] = {}
         self._logging_in = asyncio.Lock()
@@ -182,7 +198,9 @@ class RegistrySession:
                 http = self._connections(proxy_url, partial(socks.connector, proxy_url))
                 stack.enter_context(socks.as_registry_errors(proxy_url, url))
             else:
-                http = self._connections(None, self._plain_connector)
+                socket = await _local_socket_of(endpoint.master, endpoint.tls) or endpoint.socket
+                connector = partial(aiohttp.UnixConnector, socket) if socket else aiohttp.TCPConnector
+                http = self._connections(socket, connector)
                 options["proxy"] = proxy
             return await http.request(
                 method,
@@ -195,7 +213,7 @@ class RegistrySession:
             )
 
     def _connections(
-        self, key: URL | None, connector: Callable[[], aiohttp.BaseConnector]
+        self, key: URL | str, connector: Callable[[], aiohttp.BaseConnector]
     ) -> aiohttp.ClientSession:
         if key not in self._http:
             self._http[key] = aiohttp.ClientSession(
@@ -206,9 +224,6 @@ class RegistrySession:
                 read_bufsize=1 << 19,
             )
         return self._http[key]
-
-    def _plain_connector(self) -> aiohttp.BaseConnector:
-        return aiohttp.UnixConnector(self.endpoint.socket) if self.endpoint.socket else aiohttp.TCPConnector()
 
     async def _authorize(self, response: aiohttp.ClientResponse, scope: str, sent: str) -> None:
         """Obtains credentials after a 401. `sent` is the Authorization header that was rejected.

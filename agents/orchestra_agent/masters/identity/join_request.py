@@ -1,11 +1,11 @@
 """Joins a node to a cluster: generates its key, requests a certificate from a master, and stores both.
 
-Without a join string, the node connects without TLS, which only a master on the same machine accepts.
+Without a join string, the node connects without TLS, which a master accepts only at its local socket.
 """
 
 import json
-import os
 import sys
+from contextlib import closing
 from pathlib import Path
 
 from orchestra.aio.rpc import causes
@@ -14,7 +14,7 @@ from orchestra.aio.rpc.contract import Code, Tls
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port, host_port
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.base.system.local_sockets import peer_socket_owner
+from orchestra.base.system.host_processes import trusted_uid
 from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import parse_join_string
 from orchestra.security.pki.keys import new_key, public_key_of
@@ -70,23 +70,16 @@ def _join(arguments: JoinArguments, address: str) -> None:
 
         join = parse_join_string(arguments.join_string)
         # Every master's certificate has this DNS name, which is verified instead of the master's address.
-        tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME)
+        tls = Tls(pinned_authority(join.pin), server_name=CLUSTER_TLS_NAME, prefers_local=True)
         metadata.append((AUTHORIZATION, f"Bearer {join.token}"))
     request = pb.JoinRequest(name=arguments.name, public_key=_public_key(files))
-    channel = BlockingChannel(address, tls, _TIMEOUTS_SECONDS)
-    try:
-        answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
-    finally:
+    with closing(BlockingChannel(address, tls, _TIMEOUTS_SECONDS, prefers_local=True)) as channel:
         # `only_own_master` is set for a node that has joined before and now has no join string, so that
-        # nothing authenticates the master. The master must then run on this machine, as root or as the
-        # agent's user. The socket's uid is trusted only once the master has accepted the connection, which
-        # gives the socket an inode. That is why this is checked after the call.
-        owner = peer_socket_owner(*channel.socket_addresses) if arguments.only_own_master else None
-        channel.close()
-        if arguments.only_own_master and (
-            owner is None or not owner.inode or owner.uid not in (0, os.geteuid())
-        ):
+        # no certificate authenticates the master.
+        local = channel.local_socket
+        if arguments.only_own_master and (local is None or trusted_uid(local) is None):
             raise BlockingCallError("another user's program, or none, answers there")
+        answer, _ = channel.unary(_JOIN_METHOD, request.SerializeToString(), tuple(metadata))
     # The key that has just been certified becomes the node's key.
     files.state.unlink(missing_ok=True)
     files.write(files.key, files.next_key.read_bytes())

@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.base_connection import peer_of
+from orchestra.aio.rpc.http2.base_connection import Accepted, peer_of
 from orchestra.aio.rpc.limits import HANDSHAKE_MS_MAX, HANDSHAKES_MAX
 from orchestra.base.log import get_logger
+from orchestra.base.system.host_processes import trusted_uid
 
 if TYPE_CHECKING:
     import ssl
@@ -48,12 +49,12 @@ class Acceptor:
 
     def __init__(
         self,
-        make_http2: Callable[[], asyncio.Protocol],
+        make_http2: Callable[[], Accepted],
         tls: Tls | None,
         connections: Sized,
         connections_max: int,
         make_room: Callable[[], bool] | None = None,
-        make_http1: Callable[[], asyncio.Protocol] | None = None,
+        make_http1: Callable[[], Accepted] | None = None,
     ) -> None:
         """Prepares to accept connections.
 
@@ -120,6 +121,11 @@ class Acceptor:
         """Returns the protocol object for a newly accepted connection. asyncio calls this as a factory."""
         self.accepted += 1
         return PendingConnection(self)
+
+    def accept_local(self) -> asyncio.Protocol:
+        """Works like `accept`, for the local socket."""
+        self.accepted += 1
+        return PendingConnection(self, is_at_local_socket=True)
 
     def accept_at(self, listener: socket.socket) -> asyncio.Protocol:
         """Works like `accept`, and also accepts further connections that wait at the listening socket.
@@ -199,8 +205,10 @@ class Acceptor:
 class PendingConnection(asyncio.Protocol):
     """The protocol object of a new connection, until its first bytes and any TLS handshake are handled."""
 
-    def __init__(self, acceptor: Acceptor) -> None:
+    def __init__(self, acceptor: Acceptor, *, is_at_local_socket: bool = False) -> None:
         self._acceptor = acceptor
+        self._is_at_local_socket = is_at_local_socket
+        self._local_uid: int | None = None
         self._transport: Any = None
         # The TLS layer, but only while the handshake runs.
         self._tls: asyncio.Protocol | None = None
@@ -219,6 +227,8 @@ class PendingConnection(asyncio.Protocol):
                 acceptor.log_refusal(self._transport, "too many connections are open: check `ulimit -Hn`")
                 self._transport.abort()
                 return
+        if self._is_at_local_socket:
+            self._local_uid = trusted_uid(transport.get_extra_info("socket"))
         acceptor.pending[self] = None
         self._start_timer()
 
@@ -265,6 +275,7 @@ class PendingConnection(asyncio.Protocol):
             protocol = acceptor.make_http1()
         else:
             protocol = acceptor.make_http2()
+        protocol.local_uid = self._local_uid
         if data[0] == _TLS and acceptor.context is not None:
             from orchestra.aio.rpc.http2.tls import TlsTransport
 

@@ -56,28 +56,42 @@ def peer_of(transport: asyncio.Transport | None) -> str:
     return "unix:"
 
 
-def origin_of(transport: asyncio.BaseTransport) -> RequestOrigin:
-    """Returns what authentication needs to know about a connection: its socket and its TLS state."""
-    info = transport.get_extra_info
-    # "peer_authority" is the trusted CA certificate at the end of the peer's certificate chain, if any.
-    return RequestOrigin(info("socket"), bool(info("has_tls")), info("peer_authority"))
+class Accepted(asyncio.Protocol):
+    """The protocol object of a connection that a server may have accepted."""
+
+    # For `RequestOrigin.local_uid`. It is set before `connection_made`.
+    local_uid: int | None = None
+
+    def origin_of(self, transport: asyncio.BaseTransport) -> RequestOrigin:
+        """Returns what authentication needs to know about the connection."""
+        info = transport.get_extra_info
+        # "peer_authority" is the trusted CA certificate at the end of the peer's certificate chain, if any.
+        return RequestOrigin(info("socket"), bool(info("has_tls")), info("peer_authority"), self.local_uid)
 
 
-class BaseConnection(asyncio.Protocol):
+class BaseConnection(Accepted):
     """An HTTP/2 connection on an asyncio transport.
 
     All output of one event loop iteration is written at once.
     """
 
     def __init__(
-        self, *, client: bool, limits: Http2Limits, keepalive: Keepalive, memory: MemoryBudget | None = None
+        self,
+        *,
+        client: bool,
+        limits: Http2Limits,
+        keepalive: Keepalive,
+        memory: MemoryBudget | None = None,
+        local_socket: dict[int, int] | None = None,
     ) -> None:
         """`memory` limits the bytes that all connections of a server buffer together."""
         # A client such as `orchestra logs | less` may block its event loop, and then cannot answer pings.
         # `may_stall` asks the server not to disconnect it for that. Clients that ping even while no call is
         # open (`without_calls`) are daemons, and do not ask for this.
         may_stall = client and not keepalive.without_calls
-        self.http2 = Http2Connection(client=client, limits=limits, memory=memory, may_stall=may_stall)
+        self.http2 = Http2Connection(
+            client=client, limits=limits, memory=memory, may_stall=may_stall, local_socket=local_socket
+        )
         self.sender = self.http2.sender
         self.loop = asyncio.get_running_loop()
         # None before the connection is made, and after it has ended.
@@ -126,7 +140,7 @@ class BaseConnection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
         self.peer_certificate = transport.get_extra_info("peer_certificate")
-        self.origin = origin_of(transport)
+        self.origin = self.origin_of(transport)
         self._last_received_at = self.loop.time()
         self._check_later(self._keepalive.interval_ms / 1000)
         self.flush()

@@ -6,6 +6,7 @@ grpcio's channel, so that generated stubs can use it.
 """
 
 import asyncio
+import os
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -57,9 +58,12 @@ class Http2Channel:
         self._server_name = tls.server_name if tls else ""
         # An optional further check, for example that the server's certificate belongs to the control plane.
         self._check_certificate = tls.check if tls else None
+        self._prefers_local = tls is None or tls.prefers_local
         # The most recent connection, which may have been closed since.
         self._connection: ClientConnection | None = None
         self.target = target
+        # The name of the local socket at which the most recent connection is, or "".
+        self.local_socket = ""
         # A call fails if one of its request messages is larger than this.
         self.request_bytes_max = request_bytes_max
         self._keepalive = keepalive
@@ -175,23 +179,58 @@ class Http2Channel:
             self._retry_at = asyncio.get_running_loop().time() + self._backoff.next_ms() / 1000
 
     async def _connect(self) -> ClientConnection:
+        try:
+            async with asyncio.timeout(self._keepalive.connect_ms / 1000):
+                return await self._connect_to_best_socket()
+        except (OSError, *_BAD_ADDRESS_ERRORS) as error:
+            raise CallError(Code.UNAVAILABLE, _cause(error), sent=False) from None
+
+    async def _connect_to_best_socket(self, *, may_repeat: bool = True) -> ClientConnection:
+        """Connects to the target, and moves on to the local socket that it offers. Raises: OSError."""
+        dialed = await self._open()
+        if not (self._prefers_local and dialed.http2.control.peer_local_socket):
+            return dialed
+        # Imported here, because an agent with a certificate never gets this far.
+        from orchestra.aio.rpc.local_socket import connect_offered, offer_in
+        from orchestra.base.system.local_sockets import is_local
+
+        offer = offer_in(dialed.http2.control.peer_local_socket)
+        # In an open cluster, daemons stay on TCP, where their addresses and packet rules apply. Other clients
+        # move even there, so that they keep working when the cluster is closed.
+        if offer is None or (self._keepalive.without_calls and not offer.is_required):
+            return dialed
+        try:
+            if dialed.transport is None:
+                raise ExplainedConnectionError(causes.CLOSED)
+            tcp = dialed.transport.get_extra_info("socket")
+            local = connect_offered(offer, tcp, self.target)
+            # A stopping master may have closed the socket since its offer, and would refuse calls on TCP.
+            if local is None and not (may_repeat and offer.is_required and is_local(tcp)):
+                return dialed
+        except BaseException:
+            dialed.abort("the attempt was given up")
+            raise
+        dialed.close_when_idle()
+        return await (self._connect_to_best_socket(may_repeat=False) if local is None else self._open(local))
+
+    async def _open(self, local: socket.socket | None = None) -> ClientConnection:
+        """Begins HTTP/2 at the target, or on a connection to its local socket. Raises: OSError."""
         loop = asyncio.get_running_loop()
         connection = ClientConnection(self._keepalive, with_tls=self._tls is not None)
         transport: asyncio.Transport | None = None
         try:
             protocol = connection if self._tls is None else self._with_tls(connection, self._tls)
-            async with asyncio.timeout(self._keepalive.connect_ms / 1000):
-                if self.target.startswith("unix:"):
-                    path = self.target.removeprefix("unix:")
-                    transport, _ = await loop.create_unix_connection(lambda: protocol, path)
-                else:
-                    dialled = await dial(*host_and_port(self.target))
-                    transport, _ = await loop.create_connection(lambda: protocol, sock=dialled)
-                # This future resolves when the server's first HTTP/2 SETTINGS frame has arrived.
-                await connection.ready
-        except (OSError, *_BAD_ADDRESS_ERRORS) as error:
-            _abandon(connection, transport)
-            raise CallError(Code.UNAVAILABLE, _cause(error), sent=False) from None
+            self.local_socket = "" if local is None else os.fsdecode(local.getpeername())
+            if local is not None:
+                transport, _ = await loop.create_unix_connection(lambda: protocol, sock=local)
+            elif self.target.startswith("unix:"):
+                path = self.target.removeprefix("unix:")
+                transport, _ = await loop.create_unix_connection(lambda: protocol, path)
+            else:
+                dialled = await dial(*host_and_port(self.target))
+                transport, _ = await loop.create_connection(lambda: protocol, sock=dialled)
+            # This future resolves when the server's first HTTP/2 SETTINGS frame has arrived.
+            await connection.ready
         except BaseException:
             _abandon(connection, transport)
             raise

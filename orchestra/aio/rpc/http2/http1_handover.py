@@ -9,7 +9,7 @@ import asyncio
 from typing import cast
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.http2.base_connection import LINGER_SECONDS, origin_of
+from orchestra.aio.rpc.http2.base_connection import LINGER_SECONDS, Accepted
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX
@@ -19,7 +19,7 @@ from orchestra.base.log import get_logger
 log = get_logger("rpc")
 
 
-class Http1Handover(asyncio.Protocol):
+class Http1Handover(Accepted):
     """Forwards a transport's callbacks to the protocol object that it creates when the first data arrives.
 
     It buffers that data, and pauses reading, until the protocol object exists. The connection is closed if
@@ -38,7 +38,7 @@ class Http1Handover(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         loop = asyncio.get_running_loop()
-        self.origin = origin_of(transport)
+        self.origin = self.origin_of(transport)
         # The dictionary serves as an ordered set.
         self._server.connections[self] = None
         self._timer = loop.call_later(UNARY_SECONDS_MAX, self._close_if_unauthenticated)

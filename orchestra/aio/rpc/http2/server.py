@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.http2.limits import Http2Limits
-from orchestra.aio.rpc.contract import Method, Tls
+from orchestra.aio.rpc.contract import LocalAccess, Method, Tls
 from orchestra.aio.rpc.http2.accepting import Acceptor
 from orchestra.aio.rpc.http2.http1_handover import Http1Handover
 from orchestra.aio.rpc.http2.server_connection import ServerConnection
@@ -30,6 +30,7 @@ from orchestra.aio.rpc.limits import (
     STREAMS_PER_CONNECTION_MAX,
     Keepalive,
 )
+from orchestra.aio.rpc.local_socket import Offer
 from orchestra.aio.rpc.web import HttpHandler
 from orchestra.base.addresses import host_and_port
 
@@ -63,6 +64,7 @@ class Http2Server:
         tls: Tls | None = None,
         is_guarded: bool = False,
         web: HttpHandler | None = None,
+        local_access: LocalAccess | None = None,
     ) -> None:
         self._state = ServerState(
             methods,
@@ -87,6 +89,10 @@ class Http2Server:
             make_http1=partial(Http1Handover, self._state, web) if web else None,
         )
         self._servers: list[asyncio.Server] = []
+        self._local_access = local_access
+        self._offer = Offer(
+            int.from_bytes(os.urandom(4)), os.geteuid(), is_required=is_guarded or tls is not None
+        )
 
     @property
     def accepted(self) -> int:
@@ -104,15 +110,36 @@ class Http2Server:
             with contextlib.suppress(FileNotFoundError):
                 if stat.S_ISSOCK(os.stat(path).st_mode):
                     os.unlink(path)
+            await self._listen_locally(port=0)
             self._servers.append(await loop.create_unix_server(accept, path, backlog=_BACKLOG))
             return 0
         sockets = await bind(*host_and_port(listen))
+        port = int(sockets[0].getsockname()[1])
+        await self._listen_locally(port)
         for each in sockets:
             await self.listen_on(each)
-        port = int(sockets[0].getsockname()[1])
         for host in further_hosts:
-            await self.start(f"{host}:{port}")
+            for each in await bind(host, port):
+                await self.listen_on(each)
         return port
+
+    async def _listen_locally(self, port: int) -> None:
+        """Opens the local socket, if the server is to have one, and offers it from now on."""
+        if self._local_access is None:
+            return
+        names = [self._offer.name_for_port(port)]
+        if self._local_access.advertised:
+            names.append(self._offer.name_for_address(self._local_access.advertised))
+        sockets = [socket.socket(socket.AF_UNIX) for _ in names]
+        # The first shows the random part in /proc/net/unix, so the second follows at once.
+        for each, name in zip(sockets, names, strict=True):
+            each.bind(name)
+        loop = asyncio.get_running_loop()
+        for each in sockets:
+            self._servers.append(
+                await loop.create_unix_server(self._acceptor.accept_local, sock=each, backlog=_BACKLOG)
+            )
+        self._state.offered_settings = self._offer.settings()
 
     async def listen_on(self, bound: socket.socket) -> None:
         """Accepts connections on an additional bound socket, which the server closes when it stops."""
@@ -129,6 +156,8 @@ class Http2Server:
         Raises: UsageError, and then keeps the old settings.
         """
         self._acceptor.renew(tls)
+        if self._state.offered_settings:
+            self._state.offered_settings = self._offer._replace(is_required=True).settings()
 
     async def stop(self, grace_seconds: float) -> None:
         """Refuses new calls, and ends the calls that still run after `grace_seconds`."""

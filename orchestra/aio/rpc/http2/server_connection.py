@@ -29,7 +29,13 @@ def _cancel_owner(stream: Http2Stream) -> None:
 
 class ServerConnection(BaseConnection):
     def __init__(self, server: ServerState) -> None:
-        super().__init__(client=False, limits=server.limits, keepalive=server.keepalive, memory=server.memory)
+        super().__init__(
+            client=False,
+            limits=server.limits,
+            keepalive=server.keepalive,
+            memory=server.memory,
+            local_socket=server.offered_settings,
+        )
         self.server = server
         # The loop time at which `_expire_incomplete` is next due, and the highest ID of an open stream when
         # it last ran.

@@ -59,6 +59,8 @@ class ServerState:
         # Creates the protocol of an HTTP/1 connection. The first such connection sets it.
         self.make_http1: Callable[[RequestOrigin], asyncio.Protocol] | None = None
         self.limits = limits
+        # The HTTP/2 settings that offer the local socket, if the server has one.
+        self.offered_settings: dict[int, int] = {}
         self.keepalive = keepalive
         # A soft limit on the running calls of all connections together: see `can_accept_call`.
         self.calls_max = calls_max

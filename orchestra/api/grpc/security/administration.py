@@ -149,7 +149,7 @@ class AccessService:
             nodes &= {each.name for each in node_credentials}
         return pb.SecurityStatus(
             stage=trust.stage,
-            caller_is_local=await self._gate.is_local(context),
+            caller_is_local=context.origin().local_uid is not None,
             # A `founding` CA is temporary, and is not shown.
             authorities=[each for each in trust.authorities if not each.founding],
             masters_behind=trusts.masters_behind(trust, self._credential_cache.members()),

@@ -107,7 +107,7 @@ class IdentityService:
             node = None
             with contextlib.suppress(NotFound):
                 node = await self._objects.get(NODE, "", request.name)
-            refusal = await join_refusal(self._gate, request.name, node, token_id, context)
+            refusal = join_refusal(self._gate, request.name, node, token_id, context)
             # This stores the public key as the node's credential. With a join token, it raises AlreadyExists
             # if the Node exists (`is_taken`) and already has another key.
             await self._credentials.join_node(

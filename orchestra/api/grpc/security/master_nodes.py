@@ -35,7 +35,7 @@ def _recorded_hosts(gate: Gate) -> list[str]:
     return [*gate.keys.hosts, *masters, *(host for each in masters.values() for host in each.hosts)]
 
 
-async def join_refusal(gate: Gate, name: str, node: core.Node | None, token_id: str, context: Context) -> str:
+def join_refusal(gate: Gate, name: str, node: core.Node | None, token_id: str, context: Context) -> str:
     """Returns why a caller may not join under a name that belongs to a master's machine, or "".
 
     `node` is the existing Node of that name. `token_id` is "" if the caller is an administrator.
@@ -49,7 +49,7 @@ async def join_refusal(gate: Gate, name: str, node: core.Node | None, token_id: 
     is_reserved |= node is not None and is_marked_as_master(node)
     # `orchestra fleet` makes such a token for each host.
     is_for_this_name = token.uses_max == 1 and token.name == name
-    if not is_reserved or is_for_this_name or await gate.is_local(context):
+    if not is_reserved or is_for_this_name or context.origin().local_uid is not None:
         return ""
     return (
         f'the name "{name}" belongs to a master\'s machine: give this one its own --name or, if it is that '

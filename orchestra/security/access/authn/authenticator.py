@@ -1,4 +1,4 @@
-"""Authentication: finds the user behind a certificate, a token or a local connection.
+"""Authentication: finds the user behind a certificate, a token or a call at the local socket.
 
 The gate caches the result on the connection. A valid signature is not enough for a user or a node: the store
 must also have a `Credential` record with the certificate's public key. So revoking that record takes effect
@@ -8,7 +8,6 @@ record, unlike a ServiceAccount's signed token.
 
 import hashlib
 import hmac
-import os
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
@@ -20,7 +19,7 @@ from orchestra.base.system.local_sockets import is_local
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
-from orchestra.security.access.authn.local_callers import LocalCallers
+from orchestra.security.access.authn.local_callers import local_user
 from orchestra.security.access.authn.provider_users import (
     ProviderLogin,
     ProviderUsers,
@@ -47,13 +46,9 @@ _HOW_TO_GET_CREDENTIALS: Final = (
 _NO_TLS: Final = f"this cluster takes calls only over TLS and with credentials: {_HOW_TO_GET_CREDENTIALS}"
 _NO_CREDENTIALS: Final = f"the call has no credentials: {_HOW_TO_GET_CREDENTIALS}"
 _NOT_THE_OWNER: Final = (
-    "only root and the master's own user, outside of pods, may call without credentials: "
-    f"{_HOW_TO_GET_CREDENTIALS}"
+    "only root and the master's own user, outside of pods, may call without credentials, and only with this "
+    f"release's `orchestra` command or Python client: {_HOW_TO_GET_CREDENTIALS}"
 )
-# A master that is not root cannot see which of root's processes has opened a TCP connection. It could be a
-# pod, or an agent that forwards a remote client's connection. So if a pod or an agent runs as root on the
-# machine, such a master requires credentials from all of root's processes.
-_NOT_ROOT_HINT: Final = " (this master is not root, so it cannot tell root from root's pods and agents)"
 
 
 class Identity(NamedTuple):
@@ -92,7 +87,7 @@ class Authenticator:
         self._keys = keys
         self._sign_in = sign_in
         self._verify = lru_cache(_TOKENS_CACHED)(lambda token: verify(token, keys.keyring.token_keys))
-        self._local = LocalCallers() if trusts_local else None
+        self._trusts_local = trusts_local
         self._attached: tuple[CredentialCache, CachingAuthorizer] | None = None
 
     def attach(self, credential_cache: CredentialCache, authorizer: CachingAuthorizer) -> None:
@@ -123,29 +118,21 @@ class Authenticator:
             # In an open cluster, a caller without credentials is the superuser UNSECURED.
             return Identity(UNSECURED)
         try:
+            # Such a peer may be a forwarder. It may send a token without TLS, and gains nothing else.
             is_from_this_machine = origin.socket is not None and is_local(origin.socket)
-            if not origin.has_tls and not is_from_this_machine:
-                raise Unauthorized(_NO_TLS)
-            if token:
-                return await self.identify_token(token)
-            if certificate and origin.authority:
-                return self.identify_certificate(certificate, origin.authority)
-            if not is_from_this_machine or self._local is None:
-                raise Unauthorized(_NO_CREDENTIALS)
-            user = await self._local.user_of(origin)
         except OSError as error:
             raise Unavailable(f"cannot tell where the call comes from: {error}", not_done=True) from error
-        if user is None:
-            hint = _NOT_ROOT_HINT if os.geteuid() != 0 else ""
-            raise Unauthorized(_NOT_THE_OWNER + hint)
-        return Identity(user)
-
-    async def is_local(self, context: Context) -> bool:
-        """Whether the caller is a trusted local process, which needs no credentials."""
-        origin = context.origin()
-        return bool(
-            self._local and origin.socket and is_local(origin.socket) and await self._local.user_of(origin)
-        )
+        if not origin.has_tls and not is_from_this_machine:
+            raise Unauthorized(_NO_TLS)
+        if token:
+            return await self.identify_token(token)
+        if certificate and origin.authority:
+            return self.identify_certificate(certificate, origin.authority)
+        if origin.local_uid is None:
+            raise Unauthorized(
+                _NOT_THE_OWNER if is_from_this_machine and self._trusts_local else _NO_CREDENTIALS
+            )
+        return Identity(local_user(origin.local_uid))
 
     def check_expiry(self, identity: Identity) -> None:
         """Raises Unauthorized, with advice on how to get a new credential, if the credential has expired."""

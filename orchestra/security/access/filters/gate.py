@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
 from orchestra.aio.batches import BATCH_SIZE
-from orchestra.aio.rpc.contract import Context, Metadata
+from orchestra.aio.rpc.contract import Context, LocalAccess, Metadata
 from orchestra.aio.rpc.metadata import AUTHORIZATION
 from orchestra.aio.rpc.status import code_of
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable
@@ -105,12 +105,12 @@ class OpenStream(Protocol):
 class Gate:
     """Authenticates and authorizes the calls to a master.
 
-    `run` must be running as a background task. With `trusts_local`, a process on the master's machine needs
-    no credentials if it runs as root or as the same Unix user as the master.
+    `run` must be running as a background task. With `local_access`, root and the master's Unix user need no
+    further credentials at the local socket.
     """
 
     def __init__(
-        self, keys: MasterKeys, limits: CallerLimits, audit: AuditLog, *, trusts_local: bool = True
+        self, keys: MasterKeys, limits: CallerLimits, audit: AuditLog, *, local_access: LocalAccess | None
     ) -> None:
         self.keys = keys
         self.audit = audit
@@ -123,8 +123,8 @@ class Gate:
         self.streams: dict[asyncio.Task[Any], OpenStream] = {}
         self.epoch = 0
         self.sign_in = SignIn(keys, on_change=self._invalidate_object_dependents)
-        self._authenticator = Authenticator(keys, self.sign_in, trusts_local=trusts_local)
-        self.is_local = self._authenticator.is_local
+        self._authenticator = Authenticator(keys, self.sign_in, trusts_local=local_access is not None)
+        self.local_access = local_access
         # Limits how often failed authorizations are audited. A flood would push older records out of the log.
         self.denials = CallerUsage(CallerLimits(requests_per_second=5))
         # Counts each caller's TooManyRequests errors, for `delay_rejection`.

@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any, Final, cast
 
-from orchestra.aio.rpc.contract import Aborted, Context, Method, Tls
+from orchestra.aio.rpc.contract import Aborted, Context, LocalAccess, Method, Tls
 from orchestra.aio.rpc.metadata import WARNING
 from orchestra.aio.rpc.status import abort, code_of
 from orchestra.aio.rpc.web import CannotUpgrade
@@ -83,6 +83,10 @@ class PortGuard:
     @property
     def is_open(self) -> bool:
         return self._gate.keys.trust.stage == pb.OPEN
+
+    @property
+    def local_access(self) -> LocalAccess | None:
+        return self._gate.local_access
 
     def on_renewal(self, renew: Callable[[Tls], None]) -> None:
         """Calls `renew` whenever the master's TLS settings change.
