@@ -30,7 +30,7 @@ async def cluster_of(
 ) -> AsyncIterator[tuple[LocalCluster, Client]]:
     """Runs a cluster whose nodes are all ready, and a client of it that calls as a remote one does."""
     if insecure:
-        settings["master_flags"] = ["--insecure", "--audit-level=none"]
+        settings["master_flags"] = ["--insecure", "--trust-local=false", "--audit-level=none"]
     cluster = LocalCluster(agents, port=free_port(), report=lambda line: None, **settings)  # type: ignore[arg-type]
     async with cluster, Client(cluster.server, credentials=Credentials()) as owner:
         await wait_for_nodes(owner, cluster, lambda line: None)

@@ -118,6 +118,8 @@ async def orchestra(members: int) -> AsyncIterator[Running]:
                 "--with-parent",
             ]
             command += ["--listen", f"127.0.0.1:{ports[members + at]}", "--etcd-listen", etcd]
+            # Like etcd, it serves every client over TCP and without credentials.
+            command += ["--insecure", "--trust-local=false"]
             if members > 1:
                 command += ["--peer-listen", peers[at], "--initial-cluster", initial]
             commands.append(command)

@@ -13,6 +13,7 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import api_v1_pb2_grpc as api_grpc
+from orchestra.security.auth.model import SUPERUSERS
 from scripts.harness.load import Load, ask
 from scripts.harness.tour import until_old_pods_are_gone
 from tests.integration.clusters import cluster_of, quiet, until_objects
@@ -79,14 +80,16 @@ async def test_another_service_scales_an_application_with_plain_grpc():
         grpc.aio.insecure_channel(cluster.server) as channel,
     ):
         objects = api_grpc.ObjectsStub(channel)
+        user = await client.create_user("scaler", [SUPERUSERS])
+        options = {"timeout": DEADLINE_SECONDS, "metadata": [("authorization", f"Bearer {user.token}")]}
         web = api.GetRequest(kind=api.DEPLOYMENT, namespace="default", name="web")
-        scale = await objects.GetScale(web, timeout=DEADLINE_SECONDS)
+        scale = await objects.GetScale(web, **options)
         assert scale.spec.replicas == 3
 
         scale.spec.replicas = 4
         scale.metadata.ClearField("resourceVersion")
         update = api.UpdateScaleRequest(kind=api.DEPLOYMENT, scale=scale)
-        await objects.UpdateScale(update, timeout=DEADLINE_SECONDS)
+        await objects.UpdateScale(update, **options)
         await until_answered_by(targets, await ready(client, "web", 4))
 
 

@@ -31,7 +31,7 @@ def new_channel(
         _uses_own_engine()
         or (tls is not None and tls.server_name)
         or _needs_system_resolver(target)
-        or needs_local_socket(tls)
+        or _needs_local_socket(tls)
     ):
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
@@ -41,7 +41,7 @@ def new_channel(
     return GrpcioChannel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
 
 
-def needs_local_socket(tls: Tls | None) -> bool:
+def _needs_local_socket(tls: Tls | None) -> bool:
     """Whether a channel may have to follow a master's offer of its local socket, which grpcio cannot."""
     from orchestra.aio.rpc.local_socket import has_local_master
 

@@ -112,7 +112,7 @@ async def orchestra(
 ) -> AsyncIterator[OwnCluster]:
     """Runs masters with these flags, and agents. Both go on from what `folder` has."""
     is_new = not any(folder.glob("*.saved"))
-    flags = [*flags, "--insecure", "--audit-level=none"] if insecure else flags
+    flags = [*flags, "--insecure", "--trust-local=false", "--audit-level=none"] if insecure else flags
     local = LocalCluster(
         0, masters=masters, data_dir=folder, port=free_port(), master_flags=flags, keep=False, report=say
     )

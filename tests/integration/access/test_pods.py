@@ -73,6 +73,30 @@ async def test_a_pod_is_its_service_account_and_nobody_without_it(site):
     )
 
 
+async def test_a_root_pod_in_the_masters_network_is_nobody_even_as_a_daemon(site):
+    pod = samples.pod("on-host")
+    pod.spec.hostNetwork = pod.spec.hostPID = True
+    await start(site, pod)
+    ask = f"asyncio.run(whoami({site.address!r}, credentials=Credentials()))"
+    program = f"""{WHOAMI}
+print(os.getuid(), "@orchestra-master/" in open("/proc/net/unix").read())
+{ask}
+sys.stdout.flush()
+done, held = os.pipe()
+if not os.fork():
+    os.setsid()
+    parent = os.getpid()
+    if os.fork(): os._exit(0)
+    while os.getppid() == parent: pass
+    {ask}
+    sys.exit()
+os.close(held)
+os.read(done, 1)
+"""
+    said = await run_in(site.owner, "on-host", sys.executable, "-c", program)
+    assert said == "0 True\nUnauthorized\nUnauthorized\n"
+
+
 async def test_another_user_of_the_machine_is_nobody(site):
     ask = f"asyncio.run(whoami({site.address!r}, credentials=Credentials()))"
     process = await asyncio.create_subprocess_exec(

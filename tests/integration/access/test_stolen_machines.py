@@ -32,8 +32,6 @@ from tests.waiting import until
 # Passes one connection on to the master's port, as NAT does: the master cannot tell which process has called.
 RELAY = """
 import select, socket, sys
-from orchestra_agent.runtime.spawner.linux.process_tags import tag_as_relay
-tag_as_relay(is_relay=True)
 listener = socket.create_server(("127.0.0.2", int(sys.argv[2])))
 print(listener.getsockname()[1], flush=True)
 client, master = listener.accept()[0], socket.create_connection(("127.0.0.1", int(sys.argv[1])))
@@ -280,8 +278,8 @@ async def test_an_agent_behind_nat_gets_a_masters_name_only_on_that_masters_mach
         if relay.returncode is None:
             relay.kill()
         await relay.communicate()
-    # The call through the relay was refused.
-    assert "refused a call" in caplog.text
+    # At the master's own port, the agent has found the local socket before its first call.
+    assert ("refused a call" in caplog.text) != is_at_master
 
 
 async def test_revoking_a_machine_replaces_the_session_keys_that_it_knew(master):

@@ -88,9 +88,19 @@ def flavor(request: pytest.FixtureRequest) -> str:
     return request.param
 
 
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def admin(cluster: LocalCluster) -> Credentials:
+    async with Client(cluster.server, deadline_seconds=DEADLINE_SECONDS) as client:
+        made = await client.create_user("admin", ["system:masters"])
+    return Credentials(made.certificate.authorities, token=made.token)
+
+
 @pytest.fixture
-def connect(flavor: str) -> Callable[..., Any]:
+def connect(flavor: str, admin: Credentials) -> Callable[..., Any]:
     def connect(target: str, **options: Any) -> Any:
+        if flavor == "sync":
+            # Without credentials it would not use grpcio.
+            options.setdefault("credentials", admin)
         options = {"deadline_seconds": DEADLINE_SECONDS, "retry_seconds": DEADLINE_SECONDS} | options
         return Client(target, **options) if flavor == "asyncio" else Awaited(SyncClient(target, **options))
 

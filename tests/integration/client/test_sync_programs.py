@@ -147,7 +147,7 @@ client.version()
 from orchestra.security.pki.certificates import reproducible_authority
 from orchestra.security.pki.keys import new_key
 
-client = SyncClient(sys.argv[1], credentials=Credentials(reproducible_authority(new_key())), retry_seconds=0)
+client = SyncClient(sys.argv[1], credentials=Credentials(reproducible_authority(new_key()), token="t"), retry_seconds=0)
 assert "not trusted" in error_of(client.version)
 assert "GRPC_VERBOSITY" not in os.environ
 """,
@@ -161,19 +161,24 @@ asyncio.run(client.close())
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def address(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[str]:
+async def site(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[tuple[str, dict[str, str]]]:
+    """The master's address, and the variables with credentials, without which no program would use grpcio."""
+    authorities = tmp_path_factory.mktemp("user") / "ca.crt"
     async with secure_master(tmp_path_factory.mktemp("master")) as master:
-        yield master.address
+        admin = await master.user("admin", groups=["system:masters"])
+        authorities.write_bytes(admin.authorities)
+        yield master.address, {"ORCHESTRA_CA_FILE": str(authorities), "ORCHESTRA_TOKEN": admin.token}
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-async def test_the_program_ends_well_and_prints_nothing(address: str, name: str) -> None:
+async def test_the_program_ends_well_and_prints_nothing(site: tuple[str, dict[str, str]], name: str) -> None:
+    address, credentials = site
     environment = {key: value for key, value in os.environ.items() if not key.startswith("GRPC_")}
     # Python warns of every fork in a program with threads.
     python = (sys.executable, "-W", "ignore::DeprecationWarning")
     program = await asyncio.create_subprocess_exec(
         *(*python, "-c", PRELUDE + PROGRAMS[name], address, name),
-        env=environment,
+        env=environment | credentials,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )

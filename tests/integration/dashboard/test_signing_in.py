@@ -3,6 +3,7 @@
 import asyncio
 import re
 import signal
+import stat
 import subprocess
 
 import aiohttp
@@ -74,16 +75,21 @@ async def test_other_users_of_the_machine_gain_nothing_by_the_command(site, tmp_
         )
         return (await curl.communicate())[0].decode()
 
-    async with command("dashboard", f"--server={site.master}", BROWSER=str(browser)) as (_, link):
+    async with command("dashboard", f"--server={site.master}", BROWSER=str(browser), HOME=str(tmp_path)) as (
+        _,
+        link,
+    ):
         # Every user can read the arguments of a browser.
         address = (await until(opened.read_text, retry_on=FileNotFoundError)).strip()
-        origin = address.removesuffix("/open")
-        assert link.startswith(f"{origin}/dashboard/#code=")
-        assert await as_nobody("-w", "%{redirect_url}", address) == f"{origin}/dashboard/"
+        origin, _, code = link.partition("/dashboard/#code=")
+        assert address.startswith(f"file://{tmp_path}/")
+        assert code not in address
+        assert stat.S_IMODE(os.stat(address.removeprefix("file://")).st_mode) == 0o600
         for path in ("dashboard/api/v1/secrets", "dashboard/insight/v1/overview", "v2/_catalog"):
             assert await as_nobody("-o", "/dev/null", "-w", "%{http_code}", f"{origin}/{path}") == "401"
         async with site.visit(link=address) as page:
             await expect(page.locator(".user")).to_contain_text("system:local:")
+    assert not list(tmp_path.glob("*.html"))
 
 
 async def test_a_link_works_once_and_no_token_stands_in_an_address(site):

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 import aiohttp
 
+from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import master_endpoint
@@ -19,8 +20,17 @@ class Answer(NamedTuple):
 
 
 async def ask(address, method, path, data=None, **headers):
+    """Asks at the master's local socket, if it has one."""
     url = f"http://{address}/v2/{path.removeprefix('/v2/')}"
-    async with aiohttp.request(method, url, data=data, headers=headers) as response:
+    async with Http2Channel(address) as channel:
+        await channel.connected()
+    connector = (
+        aiohttp.UnixConnector(channel.local_socket) if channel.local_socket else aiohttp.TCPConnector()
+    )
+    async with (
+        connector,
+        aiohttp.request(method, url, data=data, headers=headers, connector=connector) as response,
+    ):
         return Answer(response.status, await response.read(), response.headers)
 
 

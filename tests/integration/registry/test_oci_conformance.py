@@ -10,10 +10,13 @@ from tests.integration.installed_tools import program
 
 async def test_pull_push_discovery_and_management(tmp_path):
     async with secure_master(tmp_path / "m1") as master:
-        (tmp_path / "ca.crt").write_bytes(await master.owner.authorities())
+        admin = await master.user("admin", groups=["system:masters"])
+        (tmp_path / "ca.crt").write_bytes(admin.authorities)
         settings = {
             "SSL_CERT_FILE": str(tmp_path / "ca.crt"),
             "OCI_REGISTRY": master.address,
+            "OCI_USERNAME": "admin",
+            "OCI_PASSWORD": admin.token,
             "OCI_API_BLOBS_DIGEST_HEADER": "true",
             "OCI_API_BLOBS_UPLOAD_CANCEL": "true",
             "OCI_API_MANIFESTS_DIGEST_HEADER": "true",

@@ -15,11 +15,11 @@ import grpc
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Channel, Code, Metadata, Tls
 from orchestra.aio.rpc.daemon_thread import DaemonThread
-from orchestra.aio.rpc.engine import needs_local_socket
 from orchestra.aio.rpc.grpcio.arguments import channel_arguments
 from orchestra.aio.rpc.grpcio.process_state import was_forked_during_a_call
 from orchestra.aio.rpc.grpcio.threaded_call import ThreadedCall
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, REQUEST_BYTES_MAX, Keepalive
+from orchestra.base.system.portability import IS_LINUX
 
 # Every server of ours answers this method at once, without credentials.
 _HEALTH_CHECK: Final = "/grpc.health.v1.Health/Check"
@@ -30,7 +30,9 @@ _TIMEOUT_SECONDS_MAX: Final = 1e8
 def open_threaded_channel(target: str, *, keepalive: Keepalive | None, tls: Tls | None) -> Channel:
     """Returns a ThreadedChannel, or one of our own engine where grpcio cannot be used."""
     keepalive = keepalive or CLIENT_KEEPALIVE
-    if was_forked_during_a_call() or needs_local_socket(tls):
+    # Only our own engine follows a master's offer of its local socket.
+    may_need_local_socket = IS_LINUX and (tls is None or tls.prefers_local)
+    if may_need_local_socket or was_forked_during_a_call():
         from orchestra.aio.rpc.http2.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=REQUEST_BYTES_MAX, tls=tls)
