@@ -13,6 +13,7 @@ from orchestra.aio.rpc.http2.sockets import Dialling
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
+from orchestra.base.system import private_paths
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra_agent.agent import Agent
 from orchestra_agent.node import memory
@@ -49,6 +50,7 @@ async def run_agent(
     avoid_huge_pages()
     memory.lower_oom_score()
     with locked(settings.data_dir):
+        private_paths.record(settings.data_dir)
         if settings.node_log_dir is not None:
             # The spawner hides /var/log/pods from containers that run on the node's file system, but only if
             # that folder exists when the spawner starts. So create it first.

@@ -63,7 +63,8 @@ def save_config(config: Config) -> None:
 def write_file(path: "Path", data: bytes, *, is_secret: bool) -> None:
     """Replaces a user's file, atomically where possible. Raises: OSError.
 
-    A new file is readable only by its owner. With `is_secret`, an existing file is made so too.
+    A new file is readable only by its owner. With `is_secret`, an existing file is made so too, and
+    containers do not see the file.
     """
     if is_secret and path.exists() and path.stat().st_mode & 0o077:
         path.chmod(0o600)
@@ -75,6 +76,10 @@ def write_file(path: "Path", data: bytes, *, is_secret: bool) -> None:
         if error.errno not in (EACCES, EPERM, EROFS, EBUSY) or not path.exists():
             raise
         path.write_bytes(data)
+    if is_secret:
+        from orchestra.base.system import private_paths
+
+        private_paths.record(path)
 
 
 def _replace(path: "Path", data: bytes) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.addresses import CLUSTER_TLS_NAME
+from orchestra.base.system import private_paths
 from orchestra.client import Credentials
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Config, Context
@@ -53,6 +54,7 @@ def write_files(folder: Path, server: str, rest_address: str, credentials: Crede
 
 def write_secret(path: Path, text: str) -> None:
     path.touch(mode=0o600)
+    private_paths.record(path)
     path.write_text(text)
 
 

@@ -23,6 +23,7 @@ from orchestra_agent.daemon import features
 from orchestra_agent.daemon.crash_loops import CrashLoopMonitor
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
+from orchestra_agent.daemon.node_views import NodeViews
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
@@ -151,6 +152,7 @@ class AgentParts:
         """Creates the components that need the container runtime and the node's address."""
         settings = self.settings
         self.runtime = runtime
+        self.node_views = NodeViews(settings, runtime, self.registry.pods, self.reporter.node_changed)
         self.address = address
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
@@ -340,6 +342,7 @@ class AgentParts:
                 *self.rebooter.conditions(self.clock.wall_ns()),
                 self.mirror_support.condition(self.clock.wall_ns()),
                 *self.crash_loops.conditions(self.clock.wall_ns()),
+                *self.node_views.conditions(self.clock.wall_ns()),
             ],
             self.images.report,
             self.devices,

@@ -60,7 +60,7 @@ _EXIT_CODE_NOT_RUN = 128
 # The values of the keys that an older spawner leaves out of a container's state. "user" is the uid, the gid
 # and the further groups, and "signalled" says whether the stop signal was sent.
 _CONTAINER_RECORD_DEFAULTS: replies.ContainerRecordOptions = {
-    "user": (), "signalled": False, "oom_killed": False,
+    "user": (), "signalled": False, "oom_killed": False, "has_view": False, "of_image": False,
 }  # fmt: skip
 
 
@@ -128,6 +128,10 @@ class SpawnerClient:
         @overload
         async def call(
             self, op: Literal["kill", "attach", "end_input"], **fields: Unpack[requests.ContainerRequest]
+        ) -> replies.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["hide"], **fields: Unpack[requests.HideRequest]
         ) -> replies.Reply: ...
         @overload
         async def call(

@@ -18,7 +18,11 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from orchestra.base.errors import OrchestraError
 
 if TYPE_CHECKING:
-    from orchestra_agent.runtime.spawner.protocol.request_parts import DockerSettings, EditSettings
+    from orchestra_agent.runtime.spawner.protocol.request_parts import (
+        DockerSettings,
+        EditSettings,
+        ViewSettings,
+    )
 
 # The name of the AppArmor profile that RuntimeDefault stands for.
 DEFAULT_APPARMOR_PROFILE = "orchestra-default"
@@ -129,6 +133,8 @@ class Root:
     image_volumes: tuple[str, ...] = ()
     # With the base "programs": the paths of the node's programs and libraries, which the container may see.
     shown: tuple[str, ...] = ()
+    # Which of the node's paths are hidden from the container. The runtime passes it on to the spawner.
+    view: "ViewSettings | None" = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,6 +248,9 @@ class RunningContainer:
     # The ids that it has started with: uid, gid, then its other groups. A spawner of release 0.5.0 reports
     # none.
     user: tuple[int, ...] = ()
+    # Only from `Runtime.recover`: whether it was started with `Root.view`, and whether its root is an image.
+    has_view: bool = False
+    of_image: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,12 +30,6 @@ _BOOTSTRAP = (
     "from orchestra_agent.runtime.spawner import own_program; own_program.protect_at_start(sys.argv[2:]); "
     "from orchestra_agent.runtime.spawner.main import main; sys.exit(main(sys.argv[2:]))"
 )
-# The next three directories are hidden from containers. This one is the usual data directory of a master.
-_MASTERS_DATA = Path("/var/lib/orchestra")
-# The credentials for joining the cluster, and the passwords of registries.
-_CONFIGURATION = Path("/etc/orchestra")
-# The logs of all pods, which a container should only see through a hostPath volume.
-_POD_LOGS = Path("/var/log/pods")
 
 _SPAWNER = Path(spawner.__file__).parent
 # A killed process exits only when it is scheduled, which takes a while on a busy machine.
@@ -180,15 +174,10 @@ def clear_leftovers(data_dir: Path) -> int:
     return len(killed)
 
 
-def _hidden_directories(directory: Path) -> list[str]:
-    """Returns Orchestra's other directories on this machine, which containers must not see.
-
-    These have the data of masters, including all Secrets, and of other agents. `directory` is this agent's.
-    """
+def neighbouring_directories(directory: Path) -> list[str]:
+    """Returns the data directories beside this agent's, of which release 0.7.0 has made no record."""
     parent = directory.parent
-    # The users' client configurations, with their tokens.
-    homes = {Path(os.path.expanduser("~/.orchestra")), *map(Path, glob.glob("/home/*/.orchestra"))}
-    candidates = [_MASTERS_DATA, _CONFIGURATION, _POD_LOGS, *homes, *parent.glob("orchestra-*")]
+    candidates = list(parent.glob("orchestra-*"))
     # A directory with `master.keys` is a master's data directory, and one with `agent.lock` is an agent's.
     for marker_file in ("master.keys", "agent.lock"):
         candidates += (Path(path).parent for path in glob.glob(f"{glob.escape(str(parent))}/*/{marker_file}"))
@@ -205,7 +194,7 @@ def start_spawner(
 
     `runtime` is `namespaces`, `host` for plain processes, or `auto`. The spawner stops its containers after
     `linger_s` without an agent, or never if that is negative. `hidden` are directories that containers must
-    not see, in addition to the directories that are always hidden. Raises: RuntimeFailure.
+    not see, in addition to data directories. Raises: RuntimeFailure.
     """
     with contextlib.suppress(FileNotFoundError):
         files.socket_path.unlink()
@@ -226,7 +215,7 @@ def start_spawner(
     # A container without an image sees the node's file system, but with an empty /tmp. The spawner keeps
     # Orchestra's code and its Python visible to it even if they are below /tmp.
     code_directories = [str(Path(orchestra.__file__).parents[1]), sys.prefix, sys.base_prefix]
-    arguments += [str(directory), *code_directories, *_hidden_directories(directory)]
+    arguments += [str(directory), *code_directories, *neighbouring_directories(directory)]
     # The data directory is hidden as a whole.
     arguments += [
         str(path)

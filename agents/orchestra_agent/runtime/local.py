@@ -70,6 +70,7 @@ _POPULATING_START_TIMEOUT_S = 900.0
 _OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
 # The values for keys that an older spawner omits from its reply to "list":
 #   confines        whether the spawner can hide the node's files from a pod
+#   views           whether it knows `Root.view`
 #   apparmor        whether it can apply AppArmor profiles
 #   propagates      whether it understands the mount fields for Bidirectional propagation and mount options
 #   docker          whether it knows Docker options
@@ -87,7 +88,7 @@ _LIST_DEFAULTS: replies.ListReplyOptions = {
     "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
     "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
     "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False, "long_leases": False,
-    "long_lease": None, "subscriptions": False,
+    "long_lease": None, "subscriptions": False, "views": False,
 }  # fmt: skip
 # "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
 _STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
@@ -114,6 +115,7 @@ class LocalRuntime:
         self._knows_huge_pages = False
         self._knows_long_leases = False
         self._knows_subscriptions = False
+        self._knows_views = False
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -273,6 +275,9 @@ class LocalRuntime:
             raise RuntimeFailure(f"cannot apply Docker options: {_OLD_SPAWNER}")
         if spec.edits is not None and not self._knows_edits:
             raise RuntimeFailure(f"cannot give the container its devices: {_OLD_SPAWNER}")
+        view = spec.root.view
+        if view is not None and (view["private"] or view["sockets"]) and not self._knows_views:
+            raise RuntimeFailure(f"cannot hide the node's private files: {_OLD_SPAWNER}")
         populates = spec.docker is not None and spec.docker["populate"]
         try:
             reply = await self._client.call(
@@ -299,6 +304,7 @@ class LocalRuntime:
                 base=spec.root.base,
                 layers=spec.root.layers,
                 shown=spec.root.shown,
+                view=view,
                 image_volumes=spec.root.image_volumes,
                 security=_security_settings(spec.security) if spec.security is not None else None,
                 docker=spec.docker,
@@ -321,6 +327,11 @@ class LocalRuntime:
                 f"this node cannot mount {mount.target} that way: its spawner could not be upgraded"
             )
         return row
+
+    async def hide(self, private: Mapping[str, int], sockets: Mapping[str, int]) -> None:
+        """Hides the paths that are new since a container's start from it: see `ViewSettings`."""
+        if self._knows_views:
+            await self._client.call("hide", private=private, sockets=sockets)
 
     async def signal(self, container: str, number: int) -> None:
         await self._client.call("signal", container=container, signal=number)
@@ -443,6 +454,7 @@ class LocalRuntime:
         self._knows_long_leases = reply["long_leases"]
         self._knows_huge_pages = reply["huge_pages"]
         self._knows_subscriptions = reply["subscriptions"]
+        self._knows_views = reply["views"]
         self._isolation = "namespaces" if reply["isolated"] else "host"
         self._can_confine = reply["confines"]
         self.stacks_layers = reply["stacks_layers"]
@@ -471,7 +483,12 @@ class LocalRuntime:
                 exits.append(exit_of(state))
             else:
                 running[state["container"]] = RunningContainer(
-                    state["pid"], state["started_ns"], state["signalled"], tuple(state["user"])
+                    state["pid"],
+                    state["started_ns"],
+                    state["signalled"],
+                    tuple(state["user"]),
+                    state["has_view"],
+                    state["of_image"],
                 )
         pods = frozenset(reply["pods"])
         long_lease = LongLeaseState(**reply["long_lease"]) if reply["long_lease"] else None

@@ -122,6 +122,10 @@ class PodDirectory:
         """The default working directory of a container that has neither an image nor a workingDir."""
         return self.path / "work" / container
 
+    def home(self, container: str) -> Path:
+        """The HOME and TMPDIR of a container under Landlock."""
+        return self.path / "home" / container
+
     def layer(self, container: str, run: int) -> Path:
         """The writable layer of one run, with the files that the container wrote outside of volumes."""
         return self.scratch / f"{container}.{run}"

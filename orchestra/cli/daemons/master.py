@@ -36,9 +36,12 @@ def run_master_command(session: Session) -> int:
     if config.options.processes != "1":
         log.warning("the setting `processes` has no effect any more: a master is one process")
     from orchestra.aio.lifetime import run_until_stopped
+    from orchestra.base.system import private_paths
     from orchestra.master.run import run_master
 
     initial_settings = config.live.value
+    own_paths = (initial_settings.data_dir, initial_settings.key_file, initial_settings.audit.path)
+    private_paths.record(*filter(None, own_paths))
     accept_faults = partial(_accept_faults, with_parent=config.options.with_parent)
 
     async def main(stop: asyncio.Event) -> int:

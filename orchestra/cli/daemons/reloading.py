@@ -15,6 +15,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base import log as logging
 from orchestra.base.errors import OrchestraError
 from orchestra.base.live_settings import LiveSettings
+from orchestra.base.system import private_paths
 from orchestra.cli.daemons.flag_sources import FlagSources, MergedFlags
 
 T = TypeVar("T")
@@ -41,6 +42,9 @@ class DaemonConfiguration(Generic[T]):
         logging.configure(self.options.v + 1)
         for warning in sources.warnings:
             log.warning(warning)
+        if sources.path:
+            # The file may have a join string or passwords.
+            private_paths.record(sources.path)
         self.live = LiveSettings(
             self._settings(self._effective), lambda: self._effective.shown(sources.flags.values())
         )

@@ -21,6 +21,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.supervisor import HEALTHY_SECONDS
 from orchestra.base.errors import ApiError, OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.system import private_paths
 from orchestra.base.system.portability import try_lock
 from orchestra.hosts.local.addresses import (
     DEFAULT_PORT,
@@ -277,6 +278,7 @@ class LocalCluster:
         """Locks the data directory, because a second cluster in it would stop the first one's pods."""
         try:
             self.data_dir.mkdir(parents=True, exist_ok=True)
+            private_paths.record(self.data_dir)
             self._lock = os.open(self.data_dir / LOCK_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             if not try_lock(self._lock):
                 raise OrchestraError(f"{self.data_dir}: in use by another `orchestra up`")

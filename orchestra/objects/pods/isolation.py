@@ -23,6 +23,9 @@ NO_IMAGES_LABEL = "orchestra.dev/no-images"
 PODS_ISOLATED = "PodsIsolated"
 # Its reason on a node with NO_IMAGES_LABEL. The message then has the form "CAUSE: REMEDY".
 NAMESPACES_DENIED = "NamespacesDenied"
+# The Node condition that exists while pods that release 0.7.0 has started see the node's private files. Its
+# message lists them as NAMESPACE/NAME, separated by ", ".
+OLD_FILE_VIEW = "OldFileView"
 # Set on nodes whose agent does not run as root. The value is its user ID, which pods may use as runAsUser.
 USER_LABEL = "orchestra.dev/user"
 # Set on a node with USER_LABEL if that user has subordinate IDs (/etc/subuid). Containers can then run as any

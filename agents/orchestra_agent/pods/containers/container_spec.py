@@ -2,7 +2,7 @@
 
 Orchestra runs containers in more ways than Kubernetes does:
 
-- The root file system may be an image, or the node's own files, with a pushed folder mounted at /app.
+- The root file system may be an image, or some of the node's own files: see `node_view`.
 - On a node without Linux namespaces, containers are plain processes and nothing can be mounted for them.
   Environment variables then give them the real paths of their volumes.
 - The agent may be an unprivileged user. If /etc/subuid and /etc/subgid give that user ranges of ids, the
@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from orchestra.base import service_account_files
-from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION
 from orchestra.objects.pods.phases import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
@@ -32,10 +32,10 @@ from orchestra_agent.pod_model.spec.environment import (
 )
 from orchestra_agent.pod_model.spec.resources import container_limits, oom_score
 from orchestra_agent.pod_model.spec.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
-from orchestra_agent.pods.containers.node_programs import visible_paths
+from orchestra_agent.pods.containers.node_view import root_of, with_view
 from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.pods.containers.termination_message import TERMINATION_LOG_VARIABLE, make_message_file
-from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
+from orchestra_agent.runtime.contract import ContainerSpec, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.subpath import make_subpath
@@ -62,6 +62,8 @@ class StartContext:
     why_no_images: str = ""
     # Whether the container runs an image and has Docker options. It then gets none of Orchestra's variables.
     is_docker: bool = False
+    # As in WorkerContext.
+    namespace_denial: str = ""
 
 
 def _with_base_variables(pod: core.Pod, context: StartContext, security: Security) -> NodeFacts:
@@ -80,19 +82,6 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
     if security.of_image and pod.spec.hostNetwork:
         base.setdefault("HOSTNAME", os.uname().nodename)
     return replace(context.node, base=base, kept_image_variables=image_settings.kept_variables(image, base))
-
-
-def _root(pod: core.Pod, images: ContainerImages) -> Root:
-    """Chooses the container's root file system."""
-    if images.image is not None and not is_pushed_folder(images.image):
-        return Root("image", images.layers, images.image.config.volumes)
-    if is_confined(pod) or is_ingress_proxy(pod):
-        # A pod that was admitted under the Pod Security level baseline or restricted sees only the node's
-        # programs and libraries. So does the proxy.
-        return Root("programs", images.layers, shown=visible_paths())
-    # The container sees the node's files, by default through a writable overlay ("node"). If the pod's
-    # annotation NODE_FILES is "live", they are read-only instead, and later changes on the node show at once.
-    return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node", images.layers)
 
 
 def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_image: bool) -> Security:
@@ -154,10 +143,19 @@ def container_spec(
     can_mount = context.isolation == "namespaces"
     image = context.images.image
     config = image.config if image is not None else ImageConfig()
-    root = _root(pod, context.images)
+    root = root_of(pod, context.images)
     security = _security(pod, container, config.user, of_image=root.base == "image")
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
+    # The proxy is Orchestra's own program, and uses files all over the agent's data directory.
+    needs_landlock = not can_mount and context.settings.runtime != "host" and not is_ingress_proxy(pod)
+    if needs_landlock:
+        from orchestra_agent.pods.containers import landlock_rules
+
+        landlock_rules.check_landlock(context.namespace_denial)
+        # Landlock cannot give the container a /tmp and a home of its own at the usual paths.
+        home = _make_own_directory(context.directory.home(container.name), security)
+        node = replace(node, base={**node.base, "HOME": home, "TMPDIR": home})
     keeps_image_variables = bool(node.kept_image_variables)
     if keeps_image_variables and ports is not None and node.pod_address != node.address:
         # The pod has its own IP address, so replace the generated HOST, unless the image sets HOST itself.
@@ -216,16 +214,15 @@ def container_spec(
     default_directory = context.settings.working_directory if image is None else (config.working_dir or "/")
     directory = container.workingDir or default_directory
     if not directory:
-        directory = str(context.directory.work(container.name))
-        os.makedirs(directory, exist_ok=True)
-        if security.user is not None and os.geteuid() == 0:
-            os.chown(directory, security.user, -1 if security.group is None else security.group)
+        directory = _make_own_directory(context.directory.work(container.name), security)
         # This working directory needs a mount, because it is in the agent's data directory, which is hidden
         # from containers.
         mounts.append(VolumeMount(directory, directory, read_only=False, volume=directory))
     elif not can_mount:
         directory = _real_working_directory(directory, mounts)
-    return ContainerSpec(
+    if can_mount or needs_landlock:
+        root = with_view(root, pod, container, mounts, context.settings, context.node.base)
+    spec = ContainerSpec(
         name,
         pod.metadata.uid,
         argv,
@@ -246,6 +243,18 @@ def container_spec(
         security=security,
         root=root,
     )
+    if needs_landlock:
+        # The layer will have the copy of a pushed folder.
+        own = (home, message_path, str(context.directory.layer(container.name, run)))
+        return landlock_rules.with_landlock(spec, mounts, own)
+    return spec
+
+
+def _make_own_directory(path: Path, security: Security) -> str:
+    os.makedirs(path, exist_ok=True)
+    if security.user is not None and os.geteuid() == 0:
+        os.chown(path, security.user, -1 if security.group is None else security.group)
+    return str(path)
 
 
 def _awaits_attach(pod: core.Pod, container: core.Container) -> bool:

@@ -243,6 +243,7 @@ class ContainerRunner:
             images=images,
             why_no_images=context.why_no_images,
             is_docker=is_docker,
+            namespace_denial=context.namespace_denial,
         )
         ports = network.ports.get(instruction.container, ())
         # A guess at whether the program is written to read HOST and PORT. A third-party image usually is not.

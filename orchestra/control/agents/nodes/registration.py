@@ -25,7 +25,7 @@ from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
-from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME
+from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME, OLD_FILE_VIEW
 from orchestra.objects.pods.network import POD_NETWORK, POLICIES_ENFORCED
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.objects.volumes import MIRRORS_SUPPORTED
@@ -47,6 +47,7 @@ ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
     POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS,
+    OLD_FILE_VIEW,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
@@ -243,6 +244,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
     optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS}
+    optional.add(OLD_FILE_VIEW)
     _remove_unreported(node, optional, register.conditions)
     _update_images(node, register.images)
     _update_kubelet_port(node, register.kubelet_port)
@@ -308,7 +310,7 @@ def _remove_unreported(node: core.Node, types: set[str], reported: Iterable[core
 def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     """Merges a NodeReport into the Node's status. Returns whether anything changed."""
     changed = update_conditions(node, report.conditions)
-    changed |= _remove_unreported(node, {ACTORS_CRASHING}, report.conditions)
+    changed |= _remove_unreported(node, {ACTORS_CRASHING, OLD_FILE_VIEW}, report.conditions)
     changed |= _update_devices(node, report)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)

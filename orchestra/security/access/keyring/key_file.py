@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system import private_paths
 from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 
@@ -50,3 +51,4 @@ def save_keys(path: Path, keys: pb.MasterKeys) -> None:
         replace_file(disk, path, encode_keys(keys))
     except OSError as error:
         raise OrchestraError(f"{path}: cannot write the master's keys ({error.strerror})") from error
+    private_paths.record(path)

@@ -19,11 +19,11 @@ from collections.abc import Callable, Mapping, Sequence
 from orchestra_agent.runtime.spawner.containers import stdio as streams
 from orchestra_agent.runtime.spawner.control_groups import cgroups
 from orchestra_agent.runtime.spawner.defaults import security_of
-from orchestra_agent.runtime.spawner.filesystem import idmapped_rootfs, rootfs
+from orchestra_agent.runtime.spawner.filesystem import idmapped_rootfs, private_paths, rootfs
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.filesystem.volume_mounts import make_working_directory
-from orchestra_agent.runtime.spawner.isolation import apparmor, privilege
+from orchestra_agent.runtime.spawner.isolation import apparmor, landlock, privilege
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_others
@@ -203,6 +203,9 @@ def run(
                     apparmor.confine_next_program(security["apparmor"])
         elif node_for_build is not None:
             rootfs.enter(node_for_build, volumes, docker, edits.create_devices if edits else None)
+        view = config["view"]
+        if node_for_build is not None and view is not None:
+            private_paths.mask_existing(private_paths.mounted_sockets(view["sockets"], view["host_paths"]))
         if config["own_terminal"]:
             step = "terminal"
             streams.use_own_terminal()
@@ -222,6 +225,10 @@ def run(
         if node_for_build is not None:
             owner = users.node_ids(security) if users else (security["user"], security["group"])
             make_working_directory(directory, *owner)
+            if config["base"] == "programs" and config["layers"]:
+                # HOME need not be usable.
+                with contextlib.suppress(OSError):
+                    make_working_directory(config["env"].get("HOME", "/"), *owner)
             # This does nothing unless the container has readOnlyRootFilesystem.
             rootfs.make_read_only(node_for_build, config)
         if users is not None:
@@ -241,6 +248,11 @@ def run(
         if security["cpus"]:
             step = "cpuset"
             os.sched_setaffinity(0, security["cpus"])
+        if view is not None and view["landlock"] is not None:
+            step = "Landlock"
+            landlock.restrict(
+                view["landlock"], syscalls.landlock_version(), is_command=config["op"] != "start"
+            )
         # Without security settings, the container keeps the agent's own user and privileges.
         if config["security"]:
             step = "security context"

@@ -432,6 +432,7 @@ class Forker(Serializable):
             "security": defaults.completed_security(container.security),
             "seccomp_filter": container.seccomp_filter,
             "oom_score": container.oom_score,
+            "view": container.view,
             # In cgroup v2 this is the main process's current cgroup, which may be below the container's.
             "cgroup": self.cgroups.group_of_commands(container.group, container.pid),
         }

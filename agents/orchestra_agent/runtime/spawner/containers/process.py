@@ -82,6 +82,7 @@ class SpawnedProcess(Serializable):
         self.security = config["security"]
         self.seccomp_filter = config["seccomp_filter"]
         self.oom_score = config["oom_score"]
+        self.view = config["view"]
         # For a container: its log file, and the readers of its stdout and stderr.
         self.log: RotatingLogFile | None = None
         self.captures: list[Capture] = []
@@ -156,6 +157,8 @@ class SpawnedProcess(Serializable):
             "signal": number,
             "exited_ns": self.exited_ns,
             "oom_killed": self.oom_killed,
+            "has_view": self.view is not None,
+            "of_image": bool(self.security and self.security.get("of_image")),
         }
 
     def kill(self) -> None:

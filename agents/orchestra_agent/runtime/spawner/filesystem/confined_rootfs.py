@@ -1,8 +1,8 @@
-"""Builds the root file system of a confined container that has no image, between fork and exec.
+"""Builds the root of a pushed folder, or of a confined container without an image, between fork and exec.
 
-A container is confined if its pod's Kubernetes namespace enforces the Pod Security level baseline or
-restricted. Its root is then empty except for the node's programs, libraries and parts of /etc. Its /sys is a
-fresh sysfs, without the node's mounts below it (such as debugfs), and with only the container's own cgroups.
+That root is empty except for the node's programs, libraries and parts of /etc. A container is confined if its
+pod's Kubernetes namespace enforces the Pod Security level baseline or restricted. Its /sys is then a fresh
+sysfs, without the node's mounts below it (such as debugfs), and with only the container's own cgroups.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import stat
 from collections.abc import Iterator, Sequence
 
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
-from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs, mask
+from orchestra_agent.runtime.spawner.filesystem.node_rootfs import ETC_FILES, NodeRootfs, mask
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.syscalls import (
     MS_BIND,
@@ -35,8 +35,13 @@ _EMPTY_DIRECTORIES = (
 _CGROUP_ROOT = "/sys/fs/cgroup"
 
 
-def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
-    """Adds the node's paths, none of which may be below another, to the empty root. Raises: OSError."""
+def add_node_paths(
+    node: NodeRootfs, paths: Sequence[str], pod_files: Sequence[str], *, as_nobody: bool
+) -> None:
+    """Adds the node's paths, none of which may be below another, to the empty root. Raises: OSError.
+
+    It also adds those of the node's files about host names that are not among `pod_files`.
+    """
     root = node.mount_point
     for path, mode in _EMPTY_DIRECTORIES:
         os.makedirs(root + path, exist_ok=True)
@@ -55,10 +60,15 @@ def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
             os.symlink(os.readlink(path), root + path)
         elif stat.S_ISDIR(mode) and mode & stat.S_IROTH:
             os.mkdir(root + path)
-            _mount_readable_files(path, root + path, empty_layer)
+            if not (as_nobody and _mount_readable_files(path, root + path, empty_layer)):
+                # This does not hide the files that `nobody` may not read.
+                mount(path, root + path, flags=MS_BIND | MS_REC)
+                syscalls.mount_read_only(root + path)
         elif stat.S_ISREG(mode) and mode & stat.S_IROTH:
-            with open(path, "rb") as source, open(root + path, "xb") as copy:
-                copy.write(source.read())
+            _copy(path, root)
+    for path in ETC_FILES:
+        if path not in pod_files and os.path.isfile(path):
+            _copy(path, root)
     # Orchestra's data directories stay hidden, even if they are below one of the paths.
     for path in node.hidden:
         is_in_root = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
@@ -66,11 +76,17 @@ def add_node_paths(node: NodeRootfs, paths: Sequence[str]) -> None:
             mask(root + path)
 
 
-def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
+def _copy(path: str, root: str) -> None:
+    with open(path, "rb") as source, open(root + path, "xb") as copy:
+        copy.write(source.read())
+
+
+def _mount_readable_files(path: str, target: str, empty_layer: str) -> bool:
     """Mounts a directory of the node at `target`, showing only what every user of the node may read.
 
     overlayfs reads its layers with the rights of the user who has mounted it. Here that is the user `nobody`,
     so even root in the container cannot read a script that contains a password and has the mode 700.
+    Returns False if there is no overlayfs, or if it does not support this file system.
     """
     fds = [os.open(each, os.O_PATH | os.O_CLOEXEC) for each in (path, empty_layer, target)]
     try:
@@ -78,10 +94,9 @@ def _mount_readable_files(path: str, target: str, empty_layer: str) -> None:
         with _as_nobody():
             mount(_SOURCE_LABEL, mount_point, "overlay", MS_RDONLY | MS_NODEV, f"lowerdir={source}:{empty}")
     except OSError:
-        # There is no overlayfs, or it does not support this file system. This bind mount is read-only too,
-        # but does not hide the files that `nobody` may not read.
-        mount(path, target, flags=MS_BIND | MS_REC)
-        syscalls.mount_read_only(target)
+        return False
+    else:
+        return True
     finally:
         for fd in fds:
             os.close(fd)

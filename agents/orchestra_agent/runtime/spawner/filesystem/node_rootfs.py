@@ -207,7 +207,7 @@ class NodeRootfs(Serializable):
             return
         self.hidden.append(path)
         if self.has_node_layer:
-            _make_opaque(f"{self.directory}/node", path, 0o711)
+            make_opaque(f"{self.directory}/node", path, 0o711)
 
     def _prepare_sysfs(self) -> None:
         os.mkdir(self.sysfs)
@@ -270,7 +270,7 @@ class NodeRootfs(Serializable):
                 ("/dev", 0o755),
                 *((path, 0o711) for path in self.hidden),
             ):
-                _make_opaque(layer, path, mode)
+                make_opaque(layer, path, mode)
             make_devices(f"{layer}/dev")
         except OSError:
             return False
@@ -301,7 +301,7 @@ class NodeRootfs(Serializable):
         return "", why
 
 
-def _make_opaque(layer: str, path: str, mode: int) -> None:
+def make_opaque(layer: str, path: str, mode: int) -> None:
     """Creates a directory in a layer that hides the host's directory at this path. Raises: OSError."""
     # The directories above it get the modes and owners that they have on the host.
     make_like_host(layer, path)

@@ -17,7 +17,7 @@ The child calls `stage`, `build`, `mount_cgroups`, `enter` and `make_read_only`,
 #
 # An overlay of the node's files has two more read-only layers. The "node's layer" hides /tmp, /run and
 # Orchestra's data directories (`node.hidden`). The "pod's layer" has the pod's own /etc/hosts and the like,
-# whose paths are in `pod.files`.
+# whose paths are in `pod.files`. A third one hides the private paths of `config["view"]`.
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ from orchestra_agent.runtime.spawner.filesystem import (
     image_mounts,
     image_rootfs,
     image_volumes,
+    private_paths,
     volume_mounts,
     volume_sources,
 )
@@ -131,16 +132,26 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     pod_layer = _pod_layer(pod)
     layers = config["layers"]
     volumes = []
+    hidden_in_layer: set[str] = set()
     if config["base"] == "programs":
         image_rootfs.mount_empty(node, pod_layer, _upper_directory(pod, config, node.image_upper_in_memory))
-        confined_rootfs.add_node_paths(node, config["shown"])
+        # Acting as nobody would cost this process the groups of a rootless agent.
+        as_nobody = security["confined"] or not security["keeps_groups"]
+        confined_rootfs.add_node_paths(node, config["shown"], pod.files, as_nobody=as_nobody)
         if not security["confined"]:
             # The proxy runs as its own user, and its volume is mounted at a path in the agent's data
             # directory, which for `sudo orchestra up -d` is below /root. The container's /root is an empty
             # directory of its own, so this reveals none of the node's files.
             os.chmod(f"{root}/root", 0o711)
     else:
-        _mount_node_files(node, pod, config)
+        hidden_in_layer = _mount_node_files(node, pod, config)
+    if config["view"] is not None:
+        upper = f"{_upper_directory(pod, config, node.upper_in_memory)}/cwd"
+        is_writable = config["base"] == "node" and not security["read_only"]
+        cwd = private_paths.WritableDirectory(
+            config["cwd"], upper, node.overlay_options if is_writable else ""
+        )
+        private_paths.mount_view(root, config["view"], hidden_in_layer, cwd)
     if layers:
         # An image can also supply just an application in /app, which runs on the node's files.
         upper = _upper_directory(pod, config, node.image_upper_in_memory)
@@ -216,13 +227,19 @@ def _upper_directory(pod: PodRootfs, config: ProcessConfig, in_memory: bool) -> 
     return f"{folder}/{config['container'].partition('/')[2].replace('/', '.')}"
 
 
-def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> None:
+def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> set[str]:
+    """Mounts the node's `/`. Returns the private paths that are hidden already."""
     root = node.mount_point
     is_overlay = _is_overlay(node, config)
+    lower = [_pod_layer(pod), f"{node.directory}/node"]
+    hidden: set[str] = set()
+    if is_overlay and node.has_node_layer and config["view"] is not None:
+        lower.append(f"{pod.path}/layers/{config['container'].split('/')[1]}.private")
+        hidden = private_paths.make_layer(lower[-1], config["view"], node.host_mounts)
     if is_overlay:
         upper = _upper_directory(pod, config, node.upper_in_memory)
         make_upper(upper)
-        mount_overlay(root, [_pod_layer(pod), f"{node.directory}/node", "/"], upper, node.overlay_options)
+        mount_overlay(root, [*lower, "/"], upper, node.overlay_options)
     else:
         volume_mounts.mirror_read_only("/", root)
     if not is_overlay or not node.has_node_layer:
@@ -231,10 +248,13 @@ def _mount_node_files(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -
         if path in pod.files:
             # Container engines and `ip netns exec` mount the node's resolv.conf. It must not cover the pod's.
             continue
+        if private_paths.is_within(path, hidden):
+            continue
         # /tmp and /run are empty here, so create the mount point.
         if path in node.program_directories:
             os.makedirs(root + path, exist_ok=True)
         mount(staged, root + path, "", MS_MOVE)
+    return hidden
 
 
 def enter(

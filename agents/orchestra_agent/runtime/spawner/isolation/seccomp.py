@@ -8,6 +8,7 @@ Source: seccomp(2), the kernel's asm/unistd.h of each architecture, the containe
 """
 
 import struct
+from collections.abc import Callable
 
 _SYS_ADMIN = 21
 # Each entry is (the number of the capability that allows the calls, or -1 for none; the calls' numbers by
@@ -107,6 +108,11 @@ _ALSO_ALLOWED = (
     (_SYS_ADMIN, {"x86_64": 212, "i386": 253, "aarch64": 18, "arm": 249}),
 )
 _CLONE3 = 435
+_IO_URING_SETUP = 425
+# On i386, socketcall(2) with this first argument is socket(2).
+_SOCKETCALL = 102
+_SYS_SOCKET = 1
+_AF_UNIX = 1
 # On x86_64, the calls from this number on belong to the x32 ABI, and are all refused.
 _X32 = 0x40000000
 # CLONE_NEWNS | NEWCGROUP | NEWUTS | NEWIPC | NEWUSER | NEWPID | NEWNET
@@ -181,6 +187,11 @@ def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
         verdicts[clone_number] = _NO_NAMESPACES
         # clone3 passes its flags in memory, which a filter cannot read. On ENOSYS the C library uses clone.
         verdicts[_CLONE3] = _NO_SUCH_CALL
+    return _decide(architecture, verdicts)
+
+
+def _decide(architecture: str, verdicts: dict[int, bytes]) -> bytes:
+    """Returns instructions that run each call's verdict, and allow the calls that have none."""
     if architecture == "x86_64":
         verdicts[_X32] = _REFUSED_CALL
     # Neighbouring numbers with the same verdict are merged into ranges, each as (first number, verdict).
@@ -212,11 +223,30 @@ def default_filter(machine: str, capabilities: int, of_image: bool = False) -> b
 
     `machine` is as uname(2) names it. `of_image` says whether the container runs an image.
     """
+    return _filter(machine, lambda architecture: _rules(architecture, capabilities, of_image))
+
+
+def unix_socket_filter(machine: str) -> bytes:
+    """Returns a filter that refuses Unix sockets, except those of socketpair(2). See `default_filter`."""
+    return _filter(machine, _unix_socket_rules)
+
+
+def _unix_socket_rules(architecture: str) -> bytes:
+    socket_number = _ARCHITECTURES[architecture][2]
+    verdicts = {socket_number: _match_first_argument((_AF_UNIX,), _REFUSED_CALL, _ALLOWED)}
+    # These create sockets too.
+    verdicts[_IO_URING_SETUP] = _REFUSED_CALL
+    if architecture == "i386":
+        verdicts[_SOCKETCALL] = _match_first_argument((_SYS_SOCKET,), _REFUSED_CALL, _ALLOWED)
+    return _decide(architecture, verdicts)
+
+
+def _filter(machine: str, rules_of: Callable[[str], bytes]) -> bytes:
     if machine not in _ARCHITECTURES_BY_MACHINE:
         return b""
     program = _instruction(_LOAD, _ARCHITECTURE)
     for architecture in _ARCHITECTURES_BY_MACHINE[machine]:
-        rules = _rules(architecture, capabilities, of_image)
+        rules = rules_of(architecture)
         audit_arch, *_ = _ARCHITECTURES[architecture]
         skip_rules = _instruction(_JUMP, len(rules) // _INSTRUCTION_BYTES)
         program += _instruction(_EQUAL, audit_arch, yes=1, no=0) + skip_rules + rules

@@ -61,6 +61,11 @@ _SYS_MOVE_MOUNT = 429
 _SYS_MOUNT_SETATTR = 442
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
+_SYS_LANDLOCK_CREATE_RULESET = 444
+_SYS_LANDLOCK_ADD_RULE = 445
+_SYS_LANDLOCK_RESTRICT_SELF = 446
+_LANDLOCK_CREATE_RULESET_VERSION = 1
+_LANDLOCK_RULE_PATH_BENEATH = 1
 # Maps prefixes of `uname -m` to the system call's numbers for (32-bit programs, 64-bit programs).
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
@@ -390,6 +395,34 @@ def filter_system_calls(program: bytes) -> None:
     """Installs a seccomp filter: classic BPF instructions of 8 bytes each."""
     head = struct.pack("@HP", len(program) // 8, _address(program))
     _check(_libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, _address(head), 0, 0), "seccomp")
+
+
+def landlock_version() -> int:
+    """Returns the version of the kernel's Landlock interface, or 0 if it has none."""
+    flags = ctypes.c_long(_LANDLOCK_CREATE_RULESET_VERSION)
+    version: int = _libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, ctypes.c_size_t(0), flags)
+    return max(version, 0)
+
+
+def landlock_ruleset(file_access: int, scopes: int) -> int:
+    """Returns the descriptor of a ruleset that denies these kinds of access, unless a rule allows them."""
+    attributes = struct.pack("=QQQ", file_access, 0, scopes)
+    size = ctypes.c_size_t(len(attributes))
+    fd: int = _libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, attributes, size, ctypes.c_long(0))
+    _check(fd, "landlock_create_ruleset")
+    return fd
+
+
+def landlock_allow(ruleset: int, fd: int, access: int) -> None:
+    """Adds a rule for an open file, or for the tree of an open directory."""
+    arguments = ctypes.c_long(_LANDLOCK_RULE_PATH_BENEATH), struct.pack("=Qi", access, fd), ctypes.c_long(0)
+    _check(_libc.syscall(_SYS_LANDLOCK_ADD_RULE, ctypes.c_long(ruleset), *arguments), "landlock_add_rule")
+
+
+def landlock_restrict(ruleset: int) -> None:
+    """Enforces a ruleset on this thread and its later children."""
+    result = _libc.syscall(_SYS_LANDLOCK_RESTRICT_SELF, ctypes.c_long(ruleset), ctypes.c_long(0))
+    _check(result, "landlock_restrict_self")
 
 
 def filter_devices(cgroup_fd: int, program: bytes) -> None:

@@ -130,6 +130,9 @@ class ContainerRecordOptions(UserOptions):
     signalled: bool
     # Whether a process of the container was killed for its use of memory.
     oom_killed: bool
+    # Whether it was started with ViewSettings, and whether its root is an image.
+    has_view: bool
+    of_image: bool
 
 
 class ContainerRecord(ContainerRecordOptions):
@@ -156,6 +159,8 @@ class ListReplyOptions(TypedDict):
 
     # Whether the spawner supports the key `confined` of SecuritySettings.
     confines: bool
+    # Whether the spawner understands ViewSettings and `hide`.
+    views: bool
     # Whether the spawner understands the key `apparmor` of SecuritySettings.
     apparmor: bool
     # Whether the spawner understands the long form of MountRow.

@@ -77,6 +77,38 @@ class SecuritySettings(TypedDict):
     cpus: Sequence[int]
 
 
+class LandlockRules(TypedDict):
+    """The real paths of the trees that a container without namespaces may use."""
+
+    # Only their directories may be read.
+    listed: Sequence[str]
+    readable: Sequence[str]
+    # The container may also connect to sockets in these.
+    read_only_volumes: Sequence[str]
+    writable: Sequence[str]
+
+
+class ViewSettings(TypedDict):
+    """Which of the node's files a container sees: see `filesystem/private_paths.py`.
+
+    A path's *stamp* changes when the file is replaced, and is 0 while there is none.
+    """
+
+    # The paths that its root has to begin with: "/", those of `shown`, or none.
+    base: Sequence[str]
+    # The stamps of the paths that it must not see.
+    private: Mapping[str, int]
+    # The paths that it sees nevertheless, read-only.
+    revealed: Sequence[str]
+    # The targets of its mounts, in which no private path is hidden.
+    volumes: Sequence[str]
+    # The stamps of container engines' sockets, and the (real source, target) of mounts that may contain one.
+    sockets: Mapping[str, int]
+    host_paths: Sequence[tuple[str, str]]
+    # On a node without namespaces, these rules enforce the view.
+    landlock: LandlockRules | None
+
+
 class TmpfsSettings(TypedDict):
     """A tmpfs that one run of a container gets."""
 

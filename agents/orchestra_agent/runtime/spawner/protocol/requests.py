@@ -10,6 +10,7 @@ from orchestra_agent.runtime.spawner.protocol.request_parts import (
     MountRow,
     SecuritySettings,
     StreamSettings,
+    ViewSettings,
 )
 
 
@@ -126,6 +127,8 @@ class StartOptions(TypedDict):
     layers: Sequence[str]
     # With the base "programs", the paths of the node that the container sees.
     shown: Sequence[str]
+    # None hides only what the spawner was told to hide at its start.
+    view: ViewSettings | None
     # The paths that the image declares with VOLUME. Each gets a directory with a copy of the image's files.
     image_volumes: Sequence[str]
     # None leaves the container with the agent's own user and privileges.
@@ -182,6 +185,13 @@ class ExecuteStreamingRequest(ExecuteRequest):
     overrides: CommandOverrides | None
     # Whether the streams are /dev/null instead. Such a command outlives the agent.
     detached: NotRequired[bool]
+
+
+class HideRequest(TypedDict):
+    """`hide` masks paths that are new on the node in running containers. The keys are as in ViewSettings."""
+
+    private: Mapping[str, int]
+    sockets: Mapping[str, int]
 
 
 class HangUpRequest(TypedDict):

@@ -20,6 +20,7 @@ from orchestra_agent.runtime.spawner.containers.pid_namespaces import PidNamespa
 from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.containers.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, group_of
+from orchestra_agent.runtime.spawner.filesystem import private_paths
 from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, why_unavailable
@@ -311,6 +312,14 @@ class Spawner(state.Serializable):
         self._standby.note_start()
         self._supervisor.add(process)
 
+    def _do_hide(self, request: requests.HideRequest) -> replies.Reply:
+        for process in self._supervisor.processes.values():
+            # A process that still starts is not in its own root yet.
+            is_running = process.status_fd < 0 and process.wait_status is None
+            if self.is_isolated and is_running and process.view is not None and not process.parent_container:
+                process.view = private_paths.hide_new(process.pid, process.view, request)
+        return {"ok": True}
+
     def _do_attach(self, request: requests.ContainerRequest) -> replies.Reply:
         return {"ok": True, "given": self._supervisor.processes[request["container"]].attach()}
 
@@ -430,6 +439,7 @@ class Spawner(state.Serializable):
             "isolated": self.is_isolated,
             # The next keys announce features that older spawners lack.
             "confines": self.is_isolated,
+            "views": True,
             "apparmor": True,
             "propagates": True,
             "docker": True,
