@@ -69,12 +69,13 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
             create("init", tidy, cache, f"{images.address}/tools:1", is_init=True)
             create("short-name", tidy, cache, "tools:1")
             create("no-image", tidy, cache)
-            create("harmless", f"echo ran >>{cache}/runs", tmp_path / "unused")
+            create("harmless", f"echo ran; ! echo changed >>{cache}/notes", tmp_path / "unused")
             create("temporary", "true", Path("/tmp"))
             for name in ("image", "init", "short-name", "no-image"):
                 wait_for(name, REMEDY)
             wait_for("harmless", "Succeeded")
             wait_for("temporary", "Succeeded")
+            assert user.type("logs harmless").count("ran\n") == 1
             assert "VolumeNotMounted" in user.type("describe pod harmless")
             for command in ("why pod/image", "doctor", "describe node n1"):
                 assert REMEDY in user.type(command)
@@ -88,4 +89,3 @@ def test_nothing_runs_on_the_users_files_unasked_and_pods_start_once_the_machine
         finally:
             user.type("down")
     assert (cache / "notes").read_text() == "mine"
-    assert (cache / "runs").read_text() == "ran\n"

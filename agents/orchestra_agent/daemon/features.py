@@ -11,9 +11,12 @@ from orchestra.aio.loading import import_in_thread
 from orchestra_agent.daemon.local_store import NodeStateStore, boot_id
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from orchestra.aio.actor import Factory
     from orchestra.base.clock import Clock
     from orchestra.pb import core
+    from orchestra_agent.daemon.node_views import NodeViews
     from orchestra_agent.daemon.reporter import NodeReporter
     from orchestra_agent.daemon.sites import SiteSupport
     from orchestra_agent.daemon.updates import UpdateHandler
@@ -72,6 +75,17 @@ def csi(dependencies: CsiDependencies) -> Factory[CsiManager]:
     from orchestra_agent.volumes.csi.manager import CsiManager
 
     return lambda: CsiManager.restored(dependencies)
+
+
+def node_views(
+    settings: AgentSettings,
+    runtime: LocalRuntime,
+    pods: Callable[[], list[core.Pod]],
+    node_changed: Callable[[], None],
+) -> Factory[NodeViews]:
+    from orchestra_agent.daemon.node_views import NodeViews
+
+    return partial(NodeViews, settings, runtime, pods, node_changed)
 
 
 def docker_sockets(

@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +37,7 @@ class NodeViews(Actor):
         self,
         settings: AgentSettings,
         runtime: LocalRuntime,
-        pods: Callable[[], Iterable[core.Pod]],
+        pods: Callable[[], list[core.Pod]],
         node_changed: Callable[[], None],
     ) -> None:
         self._settings = settings
@@ -87,7 +87,7 @@ class NodeViews(Actor):
                 log.debug("new private paths are found only by polling", why=error)
             while True:
                 changed.clear()
-                if any(self._pods()):
+                if self._pods():
                     await self._runtime.hide(*await in_daemon_thread(self._find))
                 await asyncio.sleep(_PAUSE_SECONDS)
                 with contextlib.suppress(TimeoutError):

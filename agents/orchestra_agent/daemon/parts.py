@@ -23,7 +23,6 @@ from orchestra_agent.daemon import features
 from orchestra_agent.daemon.crash_loops import CrashLoopMonitor
 from orchestra_agent.daemon.local_store import NodeStateStore, StoredState, boot_id
 from orchestra_agent.daemon.node_status import NodeStatus
-from orchestra_agent.daemon.node_views import NodeViews
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
@@ -152,7 +151,10 @@ class AgentParts:
         """Creates the components that need the container runtime and the node's address."""
         settings = self.settings
         self.runtime = runtime
-        self.node_views = NodeViews(settings, runtime, self.registry.pods, self.reporter.node_changed)
+        self.node_views = OnDemand(
+            partial(features.node_views, settings, runtime, self.registry.pods, self.reporter.node_changed)
+        )
+        runtime.on_view = self.node_views.needed.set
         self.address = address
         capacity = facts.capacity(settings.capacity, settings.data_dir)
         self.allocatable = Allocatable(capacity, settings.reserved, self.registry)
@@ -342,7 +344,7 @@ class AgentParts:
                 *self.rebooter.conditions(self.clock.wall_ns()),
                 self.mirror_support.condition(self.clock.wall_ns()),
                 *self.crash_loops.conditions(self.clock.wall_ns()),
-                *self.node_views.conditions(self.clock.wall_ns()),
+                *(self.node_views.actor.conditions(self.clock.wall_ns()) if self.node_views.actor else ()),
             ],
             self.images.report,
             self.devices,

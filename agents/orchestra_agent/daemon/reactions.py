@@ -52,7 +52,8 @@ async def stop_if_displaced(parts: AgentParts) -> None:
 async def pass_on_exits(parts: AgentParts) -> None:
     """Passes the exit of each container from the spawner to the worker of its pod. Raises: RuntimeLost."""
     async for exit_ in parts.runtime.exits():
-        parts.node_views.exited(exit_.container)
+        if parts.node_views.actor is not None:
+            parts.node_views.actor.exited(exit_.container)
         worker = parts.registry.get(exit_.pod)
         if worker is not None:
             await parts.registry.tell(worker, exit_event(exit_))

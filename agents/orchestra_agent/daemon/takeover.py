@@ -24,7 +24,8 @@ async def take_over_pods(parts: AgentParts, recovered: RecoveredState) -> None:
         from orchestra_agent.pods.managers.recovery import recover_pods
 
         await recover_pods(recovered, parts.context, parts.registry)
-        parts.node_views.adopt(recovered)
+        if recovered.running:
+            (await parts.node_views.get()).adopt(recovered)
         for pod in filter(needs_long_lease, parts.registry.pods()):
             if pod.metadata.uid in recovered.sandboxes:
                 (await parts.long_lease.get()).adopt(pod.metadata.uid)

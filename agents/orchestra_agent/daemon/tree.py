@@ -37,6 +37,7 @@ async def start_tree(
     start("long-lease", parts.long_lease)
     start("kept-logs", parts.kept_logs)
     start("docker-sockets", parts.docker_sockets)
+    start("node-views", parts.node_views)
     start("pods", parts.registry)
     await take_over_pods(parts, recovered)
 
@@ -55,7 +56,6 @@ async def start_tree(
     start("address-change", parts.address_change.run)
     # It fails when the spawner has died, and the agent then exits too.
     start("exits", partial(reactions.pass_on_exits, parts), restart=False)
-    start("node-views", parts.node_views)
     start("lease", parts.lease.run)
     start("death-notice", death_notice.run)
     start("name", partial(reactions.stop_if_displaced, parts))

@@ -15,7 +15,7 @@ import contextlib
 import errno
 import os
 import socket
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
@@ -116,6 +116,8 @@ class LocalRuntime:
         self._knows_long_leases = False
         self._knows_subscriptions = False
         self._knows_views = False
+        # Is called at the start of each container that needs later calls of `hide`.
+        self.on_view: Callable[[], None] = lambda: None
         # This process's /proc/PID, or "" if it is not root. The spawner has its own mount namespace. It uses
         # this path to open hostPath volumes as the agent sees them, and to notice when a file system is
         # unmounted on the node, so that it can unmount its own copy.
@@ -278,6 +280,8 @@ class LocalRuntime:
         view = spec.root.view
         if view is not None and (view["private"] or view["sockets"]) and not self._knows_views:
             raise RuntimeFailure(f"cannot hide the node's private files: {_OLD_SPAWNER}")
+        if view is not None:
+            self.on_view()
         populates = spec.docker is not None and spec.docker["populate"]
         try:
             reply = await self._client.call(

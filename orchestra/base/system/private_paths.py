@@ -6,6 +6,7 @@ on HOME, and outlives the program that has made it, as the data does.
 
 import contextlib
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator
@@ -22,6 +23,9 @@ STANDARD_PATHS: Final = (
     "/etc/orchestra", "/var/lib/orchestra", "/var/lib/orchestra-agent", "/var/lib/orchestra-restore",
     "/var/log/pods",
 )  # fmt: skip
+# So are these, in the usual homes.
+STANDARD_IN_HOME: Final = (".orchestra", ".kube", ".local/share/orchestra")
+_USUAL_HOME: Final = re.compile(r"/root/|/home/[^/]+/")
 _PREFIX: Final = ".orchestra-private-"
 # Containers have these directories for themselves.
 _UNSHARED: Final = ("/tmp", "/run", "/dev", "/proc")
@@ -47,7 +51,9 @@ def record(*paths: "str | os.PathLike[str]") -> None:
     if sys.platform != "linux":
         return
     for path in map(os.path.realpath, paths):
-        if can_be_hidden(path) and not any(is_within(path, each) for each in (*STANDARD_PATHS, *_UNSHARED)):
+        home = _USUAL_HOME.match(path)
+        known = (*STANDARD_PATHS, *_UNSHARED, *(home[0] + name for name in STANDARD_IN_HOME if home))
+        if can_be_hidden(path) and not any(is_within(path, each) for each in known):
             _record(path)
 
 

@@ -19,6 +19,7 @@ from tests.images import busybox, registry
 from tests.integration.fleet.laptop import Laptop, Terminal
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.wheels import wheel_of
+from tests.integration.secret_search import IN_HOME, SecretSearch, planting, write_inputs
 from tests.needs import needs, needs_pod_network
 
 pytestmark = [needs_pod_network, pytest.mark.timeout(1500)]
@@ -90,6 +91,24 @@ def assert_ready(said):
     assert "what is left" not in said
 
 
+def assert_containers_find_no_secret(terminal, inputs, planted):
+    inputs.mkdir()
+    write_inputs(inputs, "/home/pi")
+    terminal.root(f"cp -r {inputs} /var/tmp; {planting(['/var/tmp/inputs/control'])}")
+    search = SecretSearch(terminal.root, "/var/tmp/inputs")
+    search.start("search")
+    state = ["/etc/orchestra", "/var/lib/orchestra", "/var/lib/orchestra-agent", "/var/lib/orchestra-restore"]
+    later = [f"{folder}/later" for folder in (*state, "/root", "/home/new")]
+    terminal.root(planting(later))
+    real = terminal.root(
+        "ls -d /etc/orchestra/* /var/lib/orchestra/master.keys /var/lib/orchestra-agent/identity/* "
+        "/root/.kube/config /root/.orchestra/config.yaml"
+    )
+    trees = [*state, "/root/.ssh", "/root/.local", "/home/pi", "/home/new"]
+    search.assert_finds_only_the_control("search", trees, [*planted, *later, *real.split()])
+    terminal.root("orchestra delete pod search")
+
+
 @pytest.fixture(autouse=True)
 async def _cached_bundle(monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
@@ -155,11 +174,13 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
 
 
 @needs("haproxy")
-async def test_an_installation_keeps_its_variables_and_names_its_limitations(tmp_path):
+async def test_an_installation_keeps_its_variables_and_secrets_and_names_its_limitations(tmp_path):
     with Machines(tmp_path, 1) as machines:
         first = Terminal(machines, "pi1")
         first.root("rm $(which -a cron | head -n 1); mkdir -p /opt/tools; mv $(which nft) /opt/tools")
         first.root("! which cron crond nft")
+        before = [f"{home}/{name}" for home in ("/root", "/home/pi") for name in IN_HOME]
+        first.root(planting(before))
         proxy = "http://me:se$cret@127.0.0.1:9"
         said = first.root(f"PATH=$PATH:/opt/tools https_proxy='{proxy}' {ORCHESTRA} install")
         assert "installed, with limitations:" in said
@@ -172,6 +193,7 @@ async def test_an_installation_keeps_its_variables_and_names_its_limitations(tmp
         variables = "tr '\\0' '\\n' </proc/$(orchestra service status agent --pid)/environ"
         assert f"https_proxy={proxy}\n" in first.root(variables)
         assert "proxy" not in first.root("orchestra run env --restart=Never --rm -i --command -- env").lower()
+        assert_containers_find_no_secret(first, tmp_path / "inputs", before)
 
         first.root("orchestra create quota none -n kube-system --hard=pods=0")
         said = first.root(f"{ORCHESTRA} install")

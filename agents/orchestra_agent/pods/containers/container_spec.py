@@ -15,7 +15,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from orchestra.base import service_account_files
-from orchestra.objects.pods.isolation import DEVICES_ANNOTATION
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
 from orchestra.objects.pods.phases import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
@@ -32,10 +32,9 @@ from orchestra_agent.pod_model.spec.environment import (
 )
 from orchestra_agent.pod_model.spec.resources import container_limits, oom_score
 from orchestra_agent.pod_model.spec.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
-from orchestra_agent.pods.containers.node_view import root_of, with_view
 from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.pods.containers.termination_message import TERMINATION_LOG_VARIABLE, make_message_file
-from orchestra_agent.runtime.contract import ContainerSpec, Security, VolumeMount
+from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.files.subpath import make_subpath
@@ -82,6 +81,17 @@ def _with_base_variables(pod: core.Pod, context: StartContext, security: Securit
     if security.of_image and pod.spec.hostNetwork:
         base.setdefault("HOSTNAME", os.uname().nodename)
     return replace(context.node, base=base, kept_image_variables=image_settings.kept_variables(image, base))
+
+
+def _root(pod: core.Pod, images: ContainerImages) -> Root:
+    """Chooses the base of the container's root file system. `node_view` decides on the node's files in it."""
+    if images.image is not None and not is_pushed_folder(images.image):
+        return Root("image", images.layers, images.image.config.volumes)
+    if images.image is not None or is_confined(pod) or is_ingress_proxy(pod):
+        return Root("programs", images.layers)
+    # The container sees the node's files, by default through a writable overlay ("node"). If the pod's
+    # annotation NODE_FILES is "live", they are read-only instead, and later changes on the node show at once.
+    return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node")
 
 
 def _security(pod: core.Pod, container: core.Container, image_user: str, *, of_image: bool) -> Security:
@@ -143,7 +153,7 @@ def container_spec(
     can_mount = context.isolation == "namespaces"
     image = context.images.image
     config = image.config if image is not None else ImageConfig()
-    root = root_of(pod, context.images)
+    root = _root(pod, context.images)
     security = _security(pod, container, config.user, of_image=root.base == "image")
     check_devices_and_seccomp(security, context.settings.data_dir)
     node = _with_base_variables(pod, context, security)
@@ -220,7 +230,10 @@ def container_spec(
         mounts.append(VolumeMount(directory, directory, read_only=False, volume=directory))
     elif not can_mount:
         directory = _real_working_directory(directory, mounts)
-    if can_mount or needs_landlock:
+    reaches_node = not in_image or any(mount.kind == "node" for mount in mounts)
+    if reaches_node and (can_mount or needs_landlock):
+        from orchestra_agent.pods.containers.node_view import with_view
+
         root = with_view(root, pod, container, mounts, context.settings, context.node.base)
     spec = ContainerSpec(
         name,

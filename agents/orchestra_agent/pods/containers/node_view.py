@@ -13,17 +13,14 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from orchestra.objects.pods.isolation import NODE_FILES, is_confined
+from orchestra.objects.pods.isolation import is_confined
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
-from orchestra_agent.images.contract import is_pushed_folder
 from orchestra_agent.pod_model.spec.environment import expand
 from orchestra_agent.pods.containers import node_programs
 from orchestra_agent.pods.containers.node_programs import with_symlinks
-from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.pods.containers.private_paths import PrivatePaths, engine_sockets, find_private_paths
 from orchestra_agent.runtime.contract import Root, VolumeMount
-from orchestra_agent.runtime.spawner.filesystem.private_paths import is_within
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
@@ -35,17 +32,6 @@ _PATH_IN_TEXT: Final = re.compile(r"""(?<![^\s=:,;'"(<>|&])/[^\s=:,;'"()<>|&*?${
 _NAMED_PATHS_MAX: Final = 256
 
 
-def root_of(pod: core.Pod, images: ContainerImages) -> Root:
-    """Chooses the container's root file system, to which `with_view` adds the rest."""
-    if images.image is not None and not is_pushed_folder(images.image):
-        return Root("image", images.layers, images.image.config.volumes)
-    if is_confined(pod) or is_ingress_proxy(pod):
-        return Root("programs", images.layers, shown=node_programs.visible_paths())
-    if images.image is not None:
-        return Root("programs", images.layers, shown=node_programs.system_paths())
-    return Root("live" if pod.metadata.annotations.get(NODE_FILES) == "live" else "node")
-
-
 def with_view(
     root: Root,
     pod: core.Pod,
@@ -54,7 +40,7 @@ def with_view(
     settings: AgentSettings,
     node_variables: Mapping[str, str],
 ) -> Root:
-    """Adds `Root.view`. `node_variables` are those that the agent passes on. It blocks. Raises: OSError."""
+    """Adds `Root.shown` and `Root.view`. `node_variables` are the agent's own. It blocks. Raises: OSError."""
     # A mask in a Bidirectional mount would cover the node's own socket too.
     host_paths = [
         (os.path.realpath(mount.source), mount.target)
@@ -67,15 +53,18 @@ def with_view(
     }  # fmt: skip
     if root.base == "image":
         return replace(root, view=view)
-    private = find_private_paths(settings)
+    private = find_private_paths(settings, container.workingDir if root.base != "programs" else "")
     view["private"] = private.stamps()
-    view["base"] = root.shown if root.base == "programs" else ("/",)
     if is_confined(pod) or is_ingress_proxy(pod):
-        return replace(root, view=view)
+        view["base"] = shown = node_programs.visible_paths()
+        return replace(root, shown=shown, view=view)
     if root.base == "programs":
+        root = replace(root, shown=node_programs.system_paths())
+        view["base"] = root.shown
         found = node_programs.installations(node_variables["PATH"].split(":"), private.homes)
         revealed = _without_private(found, private)
     else:
+        view["base"] = ("/",)
         revealed = revealed_paths(container, private, node_variables)
     revealed.update(each for path in node_programs.own_paths() for each in with_symlinks(path))
     view["revealed"] = sorted(revealed)
@@ -104,21 +93,24 @@ def revealed_paths(
     # A file of the state must be named exactly: a symlink's owner could lead another path there.
     revealed.update(path for path in exact if os.path.isfile(path) and os.path.realpath(path) == path)
     if container.workingDir:
+        # Only this way of naming a home reveals all of it.
         steps = with_symlinks(container.workingDir)
-        revealed.update(path for path in steps if not is_within(path, private.state) and path != "/home")
+        revealed |= _without_state(steps, private) - {"/home"}
     return revealed
 
 
 def _without_private(paths: Iterable[str], private: PrivatePaths) -> set[str]:
     """Omits whole homes, and all of the state. A symlink reveals nothing by itself."""
-    state = tuple(f"{each}/" for each in private.state)
     return {
         path
-        for path in paths
-        if not f"{path}/".startswith(state)
-        and path not in private.homes
-        and (os.path.dirname(path) != "/home" or os.path.islink(path))
+        for path in _without_state(paths, private) - private.homes
+        if os.path.dirname(path) != "/home" or os.path.islink(path)
     }
+
+
+def _without_state(paths: Iterable[str], private: PrivatePaths) -> set[str]:
+    state = tuple(f"{each}/" for each in private.state)
+    return {path for path in paths if not f"{path}/".startswith(state)}
 
 
 def _command_words(container: core.Container) -> Iterator[str]:

@@ -21,7 +21,7 @@ _HOMES: Final = ("/root", "/home")
 _FIRST_UID: Final = 1000
 _NOBODY: Final = 65534
 # These stay hidden even if a manifest names the home itself, and also where they are links to elsewhere.
-_IN_HOME: Final = (".orchestra", ".kube", ".ssh", ".local/share/orchestra")
+_IN_HOME: Final = (*private_paths.STANDARD_IN_HOME, ".ssh")
 _VARIABLES: Final = ("KUBECONFIG", "ORCHESTRA_CONFIG", "ORCHESTRA_STATE_DIR")
 # Glob patterns for the sockets of container engines. Whoever can connect to one controls the machine.
 _ENGINE_SOCKETS: Final = (
@@ -44,13 +44,14 @@ class PrivatePaths(NamedTuple):
         return _stamps((*outermost, *self.state))
 
 
-def find_private_paths(settings: AgentSettings) -> PrivatePaths:
-    """It blocks. Raises: OSError."""
+def find_private_paths(settings: AgentSettings, working_directory: str = "") -> PrivatePaths:
+    """`working_directory` is a container's, and may be anybody's home. It blocks. Raises: OSError."""
     own_homes = set(_own_homes())
+    searched = {*own_homes, working_directory} - {""}
     state = [
         *private_paths.STANDARD_PATHS,
         *neighbouring_directories(settings.data_dir.resolve()),
-        *(f"{home}/{name}" for home in own_homes for name in _IN_HOME),
+        *(f"{home}/{name}" for home in searched for name in _IN_HOME),
         *(path for name in _VARIABLES for path in os.environ.get(name, "").split(":") if path),
         *private_paths.recorded(of_all_users=user_ids.host_uid() == 0),
         settings.data_dir,
