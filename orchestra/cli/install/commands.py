@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import Final
 
 from orchestra import __version__
-from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import is_terminal
 from orchestra.cli.daemons import agent_flags, master_flags
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.install.accounts import Account, invoking_accounts, record_accounts, recorded_accounts
 from orchestra.cli.install.contexts import give_access, remove_access
+from orchestra.cli.install.questions import ask, confirm
 from orchestra.cli.session import Session
 from orchestra.client import Client
 from orchestra.client.credentials import NO_CREDENTIALS
@@ -100,18 +100,9 @@ def _request(session: Session) -> InstallRequest:
     return InstallRequest(options.name, options.address, join, changes, options.yes, options.upgrade)
 
 
-async def _ask(session: Session, progress: FleetProgress, question: str, *, default: bool) -> bool:
-    with progress.paused():
-        session.write(f"{question} {'[Y/n]' if default else '[y/N]'} ")
-        line = await in_daemon_thread(sys.stdin.readline)
-    answer = line.strip().lower()
-    # An empty `line` is the end of the input, and not the Enter key.
-    return answer in ("y", "yes") if answer or not line else default
-
-
 async def _offer_fix(session: Session, progress: FleetProgress, finding: Finding) -> bool:
     problem = str(finding)
-    return await _ask(session, progress, f"{problem[:1].upper()}{problem[1:]}\nFix this now?", default=True)
+    return await ask(session, progress, f"{problem[:1].upper()}{problem[1:]}\nFix this now?", default=True)
 
 
 async def install(session: Session) -> int:
@@ -132,7 +123,7 @@ async def install(session: Session) -> int:
             ask_to_fix=partial(_offer_fix, session, progress) if is_terminal(descriptor=0) else None,
             fix_flag="--yes",
         )
-        await Installer(launch, request).run()
+        await Installer(launch, request, partial(confirm, session, progress)).run()
         has_master = MASTER in machine.installed.roles
         record_accounts(accounts if has_master else accounts[:1])
         if has_master:
@@ -227,7 +218,7 @@ async def uninstall(session: Session) -> int:
             consequence += (
                 f"\nBut {master_dir}, with the cluster's objects and keys, is left for you to delete."
             )
-        await _confirm(session, progress, consequence)
+        await confirm(session, progress, consequence)
         data_objects: list[DataObject] = []
         if departure.leaves_other_masters:
             await leave_other_masters(fleet.cluster, machine, force=options.force)
@@ -247,7 +238,7 @@ async def _remove_leftovers(session: Session, progress: FleetProgress, machine: 
     folder = Path(DATA_DIRS[AGENT], VOLUMES_FOLDER)
     if session.options.delete_data and folder.exists():
         refuse_foreign_data(AGENT, DATA_DIRS[AGENT])
-        await _confirm(session, progress, f"This deletes the persistent volumes in {folder}.")
+        await confirm(session, progress, f"This deletes the persistent volumes in {folder}.")
         await removal.delete_volumes(machine, DATA_DIRS[AGENT])
     if machine.installed.release or machine.firewall_record:
         await removal.uninstall(machine, delete_data=False)
@@ -263,14 +254,3 @@ def _report_volumes(session: Session, folder: Path) -> None:
             f"Its volumes are kept in {folder}. After the next `orchestra install{flag}`, claims with the "
             "same names get their data back."
         )
-
-
-async def _confirm(session: Session, progress: FleetProgress, consequence: str) -> None:
-    """Returns if the user has given --yes, or agrees on the terminal. Raises: OrchestraError."""
-    if session.options.yes:
-        return
-    if not is_terminal(descriptor=0):
-        session.warn(consequence)
-        raise UsageError("add --yes to go on")
-    if not await _ask(session, progress, f"{consequence}\nGo on?", default=False):
-        raise OrchestraError("nothing is changed")

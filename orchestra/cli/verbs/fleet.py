@@ -37,6 +37,7 @@ _LAUNCH_FLAGS = (
     _DRY_RUN,
     _SETTLE,
     Flag("fix", "Fix the hosts' problems where that is safe, and reboot hosts that need it.", type="bool"),
+    Flag("yes", "Do not ask before adding a master at another site, which gets every Secret.", type="bool"),
     Flag("mirrored", "Check the hosts for what mirrored volumes need. With --fix, install it.", type="bool"),
     Flag("release", f"The release to install on new hosts: {_RELEASE_SOURCE_HELP}"),
 )

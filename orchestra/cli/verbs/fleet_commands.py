@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import is_terminal
+from orchestra.cli.install.questions import confirm
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
@@ -113,6 +114,15 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         if options.dry_run:
             await launch.describe()
             return _check_no_host_failed(fleet.remotes)
+        for remote in fleet.working:
+            if remote.name in launch.remote_masters:
+                await confirm(
+                    session,
+                    remote.progress,
+                    f"{remote.name} is at another site than the other masters. As a master, it gets "
+                    "every Secret and key of the cluster. To make it only a node, give it the role agent, or "
+                    "name it after the masters and use --masters.",
+                )
         # A new host that has failed is not saved, because the user may have misspelled its address.
         known = {*map(target_and_port, saved.known)}
         saved.save(

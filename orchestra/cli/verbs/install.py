@@ -42,7 +42,13 @@ COMMANDS = (
                 "empty value removes the flag. It may be repeated.",
                 type="array",
             ),
-            Flag("yes", "Install what the machine lacks, and fix its problems, without asking.", "y", "bool"),
+            Flag(
+                "yes",
+                "Install what the machine lacks, fix its problems, and join as a master at another site, "
+                "without asking.",
+                "y",
+                "bool",
+            ),
             Flag(
                 "upgrade",
                 "Replace the installed Orchestra with the one that runs this command. Pods keep running.",

@@ -116,6 +116,11 @@ class Launch:
         )
         return has_fixes
 
+    @property
+    def remote_masters(self) -> Sequence[str]:
+        """After `check`, the names of the hosts that would become masters at another site."""
+        return self._survey.remote_masters
+
     async def _user_agrees(self, finding: Finding) -> bool:
         return self.ask_to_fix is not None and await self.ask_to_fix(finding)
 

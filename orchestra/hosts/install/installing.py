@@ -6,6 +6,7 @@ master among the hosts. A machine that is only a node takes the steps in `joinin
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 from orchestra.base.addresses import API_PORT
@@ -20,6 +21,7 @@ from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import is_older
 from orchestra.hosts.fleet.remote import LOCAL_HEAD, RemoteHost
 from orchestra.hosts.fleet.rolling_changes import copy_upgrade
+from orchestra.hosts.fleet.sites.new_masters import is_beside_a_master
 from orchestra.hosts.install import joining
 from orchestra.hosts.install.machine import first_line_of_settings, refuse_foreign_data, repair_release
 from orchestra.hosts.install.plan import InstallRequest, desired_host, unfinished_join
@@ -32,7 +34,11 @@ _NOT_DONE = "the installation is not complete: fix the error above, and run this
 class Installer:
     """One run of `orchestra install`. `launch.fleet` has this machine as its only host."""
 
-    def __init__(self, launch: Launch, request: InstallRequest) -> None:
+    def __init__(
+        self, launch: Launch, request: InstallRequest, confirm: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """`confirm` gets a consequence, and raises OrchestraError unless the user accepts it."""
+        self._confirm = confirm
         self._launch = launch
         self._request = request
         (self._machine,) = launch.fleet.remotes
@@ -53,6 +59,13 @@ class Installer:
             raise OrchestraError(
                 f"{machine.facts.ports['tcp', API_PORT] or 'another program'} has TCP port {API_PORT}, "
                 "which the master needs: stop it. If it is a cluster of `orchestra up`, run `orchestra down`"
+            )
+        is_new_master = MASTER in roles - {*machine.installed.roles}
+        if is_new_master and self._join and not is_beside_a_master(machine.facts, self._join.masters):
+            await self._confirm(
+                "No master is on this machine's private network, so it may be at another site. As a master, "
+                "it gets every Secret and key of the cluster. To make it only a node, use the string of "
+                "`orchestra token create` without --role."
             )
         for role in sorted(roles - {*machine.installed.roles}):
             refuse_foreign_data(role, str(machine.desired_settings(role)["data-dir"]))

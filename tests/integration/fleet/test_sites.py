@@ -48,7 +48,10 @@ async def test_a_vm_and_two_pis_behind_nat(tmp_path):
     with SiteMachines(tmp_path, [CloudVm("vm"), Lan("home", ["pi1", "pi2", LAPTOP])]) as machines:
         laptop = Laptop(tmp_path, machines)
         public = machines.network.public_address("vm")
-        await laptop.type("orchestra fleet up pi@pi1 root@vm pi@pi2")
+        said = await laptop.type("orchestra fleet up pi@pi1 root@vm pi@pi2", 2)
+        assert "vm is at another site than the other masters" in said
+        assert_bare(machines)
+        await laptop.type("orchestra fleet up pi@pi1 root@vm pi@pi2 --yes")
         home = {name: machines.address(name) for name in ("pi1", "pi2")}
         masters = await laptop.type("orchestra get nodes -l node-role.kubernetes.io/control-plane -o name")
         assert masters.split() == ["node/pi1", "node/pi2", "node/vm"]
@@ -111,9 +114,9 @@ async def test_two_sites_with_the_same_addresses_survive_a_power_cut(tmp_path, i
         assert machines.address("pi1") == machines.address("pi3")
         laptop = Laptop(tmp_path, machines)
         if is_added_later:
-            await laptop.type("orchestra fleet up root@vm pi1 pi2 && orchestra fleet add pi3")
+            await laptop.type("orchestra fleet up root@vm pi1 pi2 --yes && orchestra fleet add pi3")
         else:
-            await laptop.type("orchestra fleet up pi3 pi1 root@vm pi2")
+            await laptop.type("orchestra fleet up pi3 pi1 root@vm pi2 --yes")
         hosts = await master_hosts(laptop)
         assert sorted(host.startswith("10.95.") for host in hosts.values()) == [False, True, True]
         await run_web_on(laptop, "pi3")

@@ -21,6 +21,7 @@ from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Place
 from orchestra.hosts.fleet.preflight import run_probe
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites import topology
+from orchestra.hosts.fleet.sites.new_masters import masters_at_other_sites
 from orchestra.hosts.fleet.sites.status import read_status
 from orchestra.hosts.fleet.sites.topology import Answers, Probe, SurveyedHost
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -39,6 +40,8 @@ class Survey(NamedTuple):
     needs_mesh: bool = False
     # Whether it may have one. The masters have the last word on the sites, and are then asked.
     may_need_mesh: bool = False
+    # The names of the new masters that take the Secrets to another site.
+    remote_masters: Sequence[str] = ()
 
 
 async def survey_hosts(fleet: FleetOperation) -> Survey:
@@ -57,6 +60,7 @@ async def survey_hosts(fleet: FleetOperation) -> Survey:
     has_several_lans = len(set(lans)) > 1
     answers = await _send(remotes, hosts, topology.plan_probes(hosts, lans)) if has_several_lans else {}
     places = topology.locate(hosts, lans, answers)
+    remote_masters = masters_at_other_sites(hosts, places)
     needs_mesh = topology.needs_mesh(hosts, places)
     has_mesh = any(host.facts.is_in_mesh for host in hosts)
     requested = {host.purpose.flag(MASTER, "encryption") for host in hosts}
@@ -68,7 +72,7 @@ async def survey_hosts(fleet: FleetOperation) -> Survey:
         )
         for remote, host in zip(remotes, hosts, strict=True):
             remote.place = Place(detected_address=host.detected_address)
-        return Survey(findings)
+        return Survey(findings, remote_masters=remote_masters)
     needs_mesh = needs_mesh or sites.ALL in requested
     for index, finding in topology.site_findings(hosts, places, answers):
         findings[remotes[index]].append(finding)
@@ -77,7 +81,7 @@ async def survey_hosts(fleet: FleetOperation) -> Survey:
         if needs_mesh and host.is_member:
             # The fleet supplies wireguard-go.
             findings[remote] += implementation_findings(host.facts, has_wireguard_go=True)
-    return Survey(findings, needs_mesh, needs_mesh or has_mesh or has_several_lans)
+    return Survey(findings, needs_mesh, needs_mesh or has_mesh or has_several_lans, remote_masters)
 
 
 async def _is_encryption_off(fleet: FleetOperation, requested: set[str]) -> bool:

@@ -57,7 +57,7 @@ class SurveyedHost(NamedTuple):
     @property
     def lan(self) -> IPv4Network | None:
         """The private network that the machine is on, if there is one."""
-        return None if is_public(self.address) else _network_with(self.address, self.facts.networks)
+        return None if is_public(self.address) else network_with(self.address, self.facts.networks)
 
     @property
     def ports(self) -> list[RolePort]:
@@ -80,7 +80,7 @@ class Probe(NamedTuple):
 Answers = Mapping[Probe, str]
 
 
-def _network_with(address: str, networks: Iterable[IPv4Network]) -> IPv4Network | None:
+def network_with(address: str, networks: Iterable[IPv4Network]) -> IPv4Network | None:
     try:
         ip = ip_address(address)
     except ValueError:
@@ -135,7 +135,7 @@ def group_by_lan(hosts: Sequence[SurveyedHost]) -> list[int]:
         if lan is not None and facts.router_mac:
             keys.append(("router", lan, facts.router_mac, host.site_label))
         # A machine may not know its router's MAC address if SSH has not come through that router.
-        if lan is not None and _network_with(facts.ssh_client, [lan]) and _is_direct(host):
+        if lan is not None and network_with(facts.ssh_client, [lan]) and _is_direct(host):
             keys.append(("ssh", lan, facts.ssh_client, host.site_label))
         # The nodes of a cluster without a mesh reach each other directly.
         if AGENT in host.purpose.installed and not has_mesh:

@@ -17,6 +17,7 @@ from orchestra.hosts.fleet.plans import Installation, Place
 from orchestra.hosts.fleet.recognizing import with_installed_settings
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites import topology
+from orchestra.hosts.fleet.sites.new_masters import is_beside_a_master, masters_at_other_sites
 from orchestra.hosts.fleet.sites.status import pair_that_needs, path_problems
 from orchestra.hosts.fleet.sites.topology import SurveyedHost
 from orchestra.objects.network.sites import is_public
@@ -68,6 +69,36 @@ def test_one_lan_needs_no_probe_also_if_its_router_is_unknown():
     ]
     assert topology.group_by_lan(unknown) == [0, 0]
     assert survey(PI1, PI2) == ([Place(), Place()], {})
+
+
+def test_a_new_master_at_a_site_without_one_is_named():
+    def remote(*hosts):
+        return masters_at_other_sites(hosts, survey(*hosts)[0])
+
+    def joined(each):
+        return each._replace(purpose=MachinePurpose(BOTH, BOTH))
+
+    assert remote(VM, PI1, PI2) == remote(VM, PI1) == remote(joined(PI1), VM) == ["vm"]
+    assert remote(joined(VM), PI1, PI2) == ["pi1", "pi2"]
+    assert remote(joined(PI1)._replace(site_label="a"), PI2._replace(site_label="b")) == ["pi2"]
+    assert remote(PI1, PI2, GARAGE) == remote(VM, GARAGE) == remote(joined(VM), joined(PI1), PI2) == []
+
+
+@pytest.mark.parametrize(
+    ("address", "master", "expected"),
+    [
+        ("192.168.1.12", "192.168.1.11:7070", True),
+        ("192.168.1.12", "203.0.113.5:7070", False),
+        ("192.168.1.12", "home.example.org:7070", False),
+        ("192.168.1.12", "[2001:db8::1]:7070", False),
+        ("203.0.113.6", "203.0.113.5:7070", False),
+        ("172.31.0.9", "10.8.0.1:7070", False),
+    ],
+)
+def test_only_a_master_on_the_own_lan_is_known_to_share_the_site(address, master, expected):
+    networks = IPv4Network(f"{address}/24", strict=False), IPv4Network("10.8.0.0/24")
+    facts = MachineFacts(address="10.8.0.2", default_address=address, networks=networks)
+    assert is_beside_a_master(facts, [master]) is expected
 
 
 def test_routed_networks_are_one_site():
