@@ -105,6 +105,7 @@ class ControlPlane:
             if api_endpoints is None
             else lambda commands: run_with_claims_limit(self.hub, objects, commands),
             why_unplaced=self.scheduler.why_unplaced,
+            home=self.scheduler.home,
         )
         self.scheduler.binding_annotations = FailoverPolicies(self.controllers.context).binding_annotations
         # A workload that scales to zero gets new pods each time it is scaled up again. Its pods share one
@@ -131,6 +132,7 @@ class ControlPlane:
             self.objects, self.informers.of(NODE), self.liveness, settings.lease_ms
         )
         self.hub.rounds.is_burst = self.controllers.context.bursts.is_active
+        self.scheduler.home.has_all_routes = self.hub.routes.completed.is_set
         self.edge_demand = EdgeDemand(self.controllers.context, self.hub.routes)
         self.edge: OnDemand[Edge] = OnDemand(self._load_edge)
         # Returns a text that identifies the provider with which browsers sign in, or "".
@@ -144,7 +146,9 @@ class ControlPlane:
     def _load_edge(self) -> "Factory[Edge]":
         from orchestra.control.edge.context import Edge
 
-        return lambda: Edge(self.controllers.context, self.hub.routes, self.sign_in_provider)
+        return lambda: Edge(
+            self.controllers.context, self.hub.routes, self.sign_in_provider, self.scheduler.home
+        )
 
     def subscribe(self) -> None:
         """Prepares for standby. Call it once all controllers are declared, and before the informers run."""

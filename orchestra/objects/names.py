@@ -11,6 +11,8 @@ import re
 # The node label that selects the nodes that run the proxy. If any node has the value "true", only such nodes
 # run the proxy. A node with "false" never does.
 PROXY_LABEL = "orchestra.dev/proxy"
+# With the value "true", a public node gets what stays at home.
+HOME_LABEL = "orchestra.dev/home"
 # The Node annotation that lists the extended resources of the node's device plugins, separated by commas.
 DEVICE_RESOURCES = "orchestra.dev/device-resources"
 # The limit for a DNS label, and also for the name and the value of an object's label.
@@ -210,12 +212,13 @@ _KUBELET_LABELS = frozenset(
 def is_restricted_node_label(key: str) -> bool:
     """Whether only an administrator may add, change or remove this label of a node.
 
-    These are the labels under kubernetes.io and k8s.io that a kubelet may not set, and PROXY_LABEL.
+    These are the labels under kubernetes.io and k8s.io that a kubelet may not set, PROXY_LABEL and
+    HOME_LABEL.
     """
     domain = f".{key.rpartition('/')[0]}"
     if key in _KUBELET_LABELS or domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io")):
         return False
-    return key == PROXY_LABEL or domain.endswith((".kubernetes.io", ".k8s.io"))
+    return key in (PROXY_LABEL, HOME_LABEL) or domain.endswith((".kubernetes.io", ".k8s.io"))
 
 
 def self_assigned_node_label(key: str) -> str | None:

@@ -20,6 +20,7 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, Target, label_value
 from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, hashed_name
+from orchestra.control.home.nodes import away_nodes
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
 from orchestra.objects.pods.images import docker_configs_of, format_pull_progress
@@ -47,9 +48,15 @@ class NodeImages:
         self._deployed = deployed
         self._progress = progress
         ready = [node for node in target.nodes if is_ready(node)]
+        self._away = away_nodes(target.nodes)
         # The nodes in the order in which a new pod is likely to get them.
         self.nodes = sorted(
-            ready, key=lambda node: (bool(node.spec.taints), node.metadata.name not in target.local_nodes)
+            ready,
+            key=lambda node: (
+                node.metadata.name in self._away,
+                bool(node.spec.taints),
+                node.metadata.name not in target.local_nodes,
+            ),
         )
         self._existing = target.existing or ()
         pods = [obj for obj in self._existing if isinstance(obj, core.Pod) and self._is_own(obj.metadata)]
@@ -92,8 +99,9 @@ class NodeImages:
     async def pull(self, service: str, image: str) -> pb.Image:
         """Pulls an image on the nodes that use it, or else on one node. Raises: PullFailure, ApiError."""
         secrets = await self._pull_secrets()
-        users = self._nodes_with(service, image)
-        if users:
+        # An away node gets the registry logins only if the service's pod has brought them there.
+        untrusted = self._away.keys() - {each.pod.spec.nodeName for each in self.containers(service)}
+        if users := [node for node in self._nodes_with(service, image) if node not in untrusted]:
             return (await asyncio.gather(*(self._pull_on(node, image, secrets) for node in users)))[0]
         # The image may exist for only one of the cluster's architectures.
         by_architecture: dict[str, str] = {}
@@ -102,7 +110,7 @@ class NodeImages:
         failures = []
         for name in by_architecture.values():
             try:
-                return await self._pull_on(name, image, secrets)
+                return await self._pull_on(name, image, () if name in untrusted else secrets)
             except PullFailure as failure:
                 failures.append(str(failure))
         raise PullFailure("; ".join(failures) or "no node is ready")

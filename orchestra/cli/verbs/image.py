@@ -18,6 +18,7 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.image_archives import LOAD_COMMAND, SAVE_COMMAND
+from orchestra.control.home.nodes import away_nodes
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
@@ -46,13 +47,23 @@ def _targets_registry(session: Session) -> bool:
     return bool(session.options.masters)
 
 
-async def _run_on_nodes(session: Session, action: Callable[[str], Awaitable[None]]) -> list[str]:
-    """Runs `action` concurrently for each node that the flags select. Returns the distinct error lines."""
+async def _run_on_nodes(
+    session: Session, action: Callable[[str], Awaitable[None]], *, stays_at_home: bool = False
+) -> list[str]:
+    """Runs `action` concurrently for each node that the flags select. Returns the distinct error lines.
+
+    With `stays_at_home`, an away node is left out unless a flag selects it.
+    """
     nodes = session.options.node
     selector = session.options.selector
     if nodes and selector:
         raise UsageError("give --node or --selector, not both")
-    nodes = nodes or [each.metadata.name for each in (await session.client.list(NODE, labels=selector)).items]
+    if not nodes:
+        listed = (await session.client.list(NODE, labels=selector)).items
+        away = away_nodes(listed) if stays_at_home and not selector else {}
+        for name in away:
+            session.warn(f"The public node {name} is left out. To include it, use --node={name}.")
+        nodes = [each.metadata.name for each in listed if each.metadata.name not in away]
     if not nodes:
         raise OrchestraError(f"no node matches {selector}" if selector else "the cluster has no nodes")
 
@@ -145,7 +156,7 @@ async def _pull(session: Session) -> int:
         docker_configs += configs
     for reference in references:
         failures += await _run_on_nodes(
-            session, partial(_pull_on_node, session, str(reference), docker_configs)
+            session, partial(_pull_on_node, session, str(reference), docker_configs), stays_at_home=True
         )
     return _raise_failures(failures)
 

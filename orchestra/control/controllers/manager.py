@@ -22,6 +22,7 @@ from orchestra.control.controllers.published_ports.reports import PortReports
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
+from orchestra.control.home.tracker import Home
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
@@ -50,9 +51,17 @@ class ControllerGroup:
         authority: Authority | None = None,
         run_commands: volume_copies.RunCommands | None = None,
         why_unplaced: WhyUnplaced = lambda pods, node, present: "",
+        home: Home | None = None,
     ) -> None:
         self.context = context = ControllerContext(
-            objects, informers, liveness, recorder, clock, settings or ControllerSettings(), PodLoads(clock)
+            objects,
+            informers,
+            liveness,
+            recorder,
+            clock,
+            settings or ControllerSettings(),
+            PodLoads(clock),
+            home,
         )
         self.api_endpoints = api_endpoints
         self.authority = authority

@@ -15,11 +15,13 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
+from orchestra.control.edge.away_feed import AwayFeed
 from orchestra.control.edge.front_services import FrontServices
 from orchestra.control.edge.proxies import Proxies
 from orchestra.control.edge.proxy_options import follow_proxy_options
 from orchestra.control.edge.route_table import EntryChange, RouteTable, entry_removal
 from orchestra.control.edge.tls_secrets import TlsSecrets
+from orchestra.control.home.tracker import Home
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.informer import Informer
@@ -54,11 +56,20 @@ def _encode_update(change: EntryChange) -> bytes:
     return agent.Orders(orders=[update]).SerializeToString()
 
 
+def _removals(keys: Iterable[Hashable]) -> dict[Hashable, bytes]:
+    # All keys are tuples. The `isinstance` is for the type checker.
+    return {key: _encode_update(entry_removal(key)) for key in keys if isinstance(key, tuple)}
+
+
 class Edge(Actor):
     """The route table and its delivery to the nodes. It lives until the master stops being the leader."""
 
     def __init__(
-        self, context: ControllerContext, feed: RouteFeed, sign_in_provider: Callable[[], Awaitable[str]]
+        self,
+        context: ControllerContext,
+        feed: RouteFeed,
+        sign_in_provider: Callable[[], Awaitable[str]],
+        home: Home,
     ) -> None:
         self.context = context
         # Returns a text that identifies the provider with which browsers sign in, or "" if there is none.
@@ -78,6 +89,10 @@ class Edge(Actor):
         # kept separately, because a node must get them before the hosts and fronts that refer to them.
         self._sent_certificates: dict[Hashable, bytes] = {}
         self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
+        self._home = home
+        self._away = AwayFeed(context, home)
+        # The table that each restricted node has been sent, in place of the whole one.
+        self._sent_away: dict[str, dict[Hashable, bytes]] = {}
         self.table = RouteTable(self._table_changed, self.rejections_changed)
         follow_proxy_options(context, self.table)
         nodes = context.informers.of(NODE)
@@ -93,7 +108,11 @@ class Edge(Actor):
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}
-        feed.entries_for = lambda node: self._snapshot() if node in self.proxies.selected_nodes else {}
+        feed.entries_for = lambda node: (
+            self._snapshot_for(node) if node in self.proxies.selected_nodes else {}
+        )
+        home.on_nodes_change.append(self._update_away_nodes)
+        home.gateway_routes = lambda namespace: self._away.gateway_routes(self._snapshot(), namespace)
 
     async def wait_flushed(self) -> None:
         """Waits until all changes of the table have been queued in the outboxes of the nodes."""
@@ -120,6 +139,8 @@ class Edge(Actor):
             await self._has_changes.wait()
             self._send(self.table.take_changes(_WORK_PER_STEP))
             if not self.table.has_changes:
+                self._update_away_nodes()
+                self._home.routes_changed()
                 self._has_changes.clear()
                 self._is_flushed.set()
             await asyncio.sleep(0)
@@ -140,8 +161,31 @@ class Edge(Actor):
         """Returns the updates that give a node the whole table, with the certificates first."""
         return self._sent_certificates | self._sent_hosts_and_fronts
 
+    def _snapshot_for(self, node: str) -> dict[Hashable, bytes]:
+        """Like `_snapshot`, but only with what a node may have. The caller must send it."""
+        if not self._away.is_restricted(node):
+            self._sent_away.pop(node, None)
+            return self._snapshot()
+        self._sent_away[node] = self._away.updates_for(node, self._snapshot())
+        return self._sent_away[node]
+
+    def _gets_own_table(self, node: str) -> bool:
+        return node in self._sent_away or self._away.is_restricted(node)
+
+    def _update_away_nodes(self) -> None:
+        """Sends the changes to the nodes that are restricted, or have been until now."""
+        for node in self.proxies.selected_nodes:
+            outbox = self._feed.outbox(node)
+            if outbox is not None and self._gets_own_table(node):
+                before = self._sent_away.get(node, {})
+                after = self._snapshot_for(node)
+                changed = {key: update for key, update in after.items() if before.get(key) != update}
+                for key in self._sent_certificates.keys() & changed.keys():
+                    outbox.push(key, changed.pop(key))
+                outbox.push_all(changed | _removals(key for key in reversed(before) if key not in after))
+
     def _send(self, changes: Iterable[EntryChange]) -> None:
-        """Queues the changes for all proxy nodes, except for entries that the nodes already have."""
+        """Queues the changes for the proxy nodes that get the whole table, unless they have the entries."""
         certificate_updates: dict[Hashable, bytes] = {}
         other_updates: dict[Hashable, bytes] = {}
         for change in changes:
@@ -164,7 +208,8 @@ class Edge(Actor):
         if not certificate_updates and not other_updates:
             return
         for node in self.proxies.selected_nodes:
-            if (outbox := self._feed.outbox(node)) is not None:
+            outbox = self._feed.outbox(node)
+            if outbox is not None and not self._gets_own_table(node):
                 # Both methods replace a queued update that has the same key. push() keeps its position, and
                 # push_all() moves it to the end. A certificate must stay ahead of the hosts that use it.
                 for certificate_key, update in certificate_updates.items():
@@ -173,15 +218,10 @@ class Edge(Actor):
 
     def _selection_changed(self, added: Iterable[str], dropped: Iterable[str]) -> None:
         """Sends the whole table to new proxy nodes, and removes it from nodes that are no longer selected."""
-        for outbox in filter(None, map(self._feed.outbox, added)):
-            outbox.push_all(self._snapshot())
-        if outboxes := list(filter(None, map(self._feed.outbox, dropped))):
-            # All keys are tuples. The `isinstance` is for the type checker.
-            keys = (
-                key
-                for key in (*self._sent_hosts_and_fronts, *self._sent_certificates)
-                if isinstance(key, tuple)
-            )
-            removals: dict[Hashable, bytes] = {key: _encode_update(entry_removal(key)) for key in keys}
-            for outbox in outboxes:
-                outbox.push_all(removals)
+        for node in added:
+            if (outbox := self._feed.outbox(node)) is not None:
+                outbox.push_all(self._snapshot_for(node))
+        for node in dropped:
+            sent = self._sent_away.pop(node, {}) or self._snapshot()
+            if (outbox := self._feed.outbox(node)) is not None:
+                outbox.push_all(_removals(reversed(sent)))

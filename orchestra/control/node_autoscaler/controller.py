@@ -121,6 +121,7 @@ class NodeAutoscaler:
         self._is_master = is_master
         self._new_pod_claims = partial(PodClaims, AttachmentCaches(context.informers), space=space)
         self._informers = context.informers
+        self._home = context.home
         self._changed = asyncio.Event()
         # The provider's current run. Only one runs at a time.
         self._run: _ProviderRun | None = None
@@ -347,6 +348,7 @@ class NodeAutoscaler:
             # A pod that a NetworkPolicy selects needs a node that can enforce it, which not all nodes can.
             policies=informer_of(kinds.NETWORK_POLICY).list(),
             claims=self._new_pod_claims,
+            standing=None if self._home is None else self._home.standing,
             device_objects=lambda: [each for kind in _DEVICE_KINDS for each in informer_of(kind).list()],
         )
         busy_ns = 0

@@ -10,11 +10,13 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from orchestra.control.controllers.node.plans.lifecycle import UNSCHEDULABLE_TAINT
+from orchestra.control.home.applications import Standing
 from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name
 from orchestra.control.node_autoscaler.state import ShapeRecord
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
+from orchestra.control.scheduling.plugins.home import kept_at_home
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, name_of
@@ -63,6 +65,8 @@ class ScalingInput:
     policies: Sequence[networking.NetworkPolicy] = ()
     # With None, PersistentVolumeClaims are ignored.
     claims: Callable[[ClusterView], PodClaims] | None = None
+    # Returns whether a pod stays at home.
+    standing: Callable[[core.Pod], Standing] | None = None
     # Returns the objects of dynamic resource allocation. It is called only if a pod has ResourceClaims.
     device_objects: Callable[[], Iterable[ApiObject]] = tuple
 
@@ -110,6 +114,8 @@ class ClusterModel:
         self.view = ClusterView()
         self.cycle = SchedulingCycle(self.view)
         self.nodes = {name_of(node): node for node in cluster.nodes}
+        # The nodes in `view` that do not exist yet.
+        self.new_nodes: dict[str, core.Node] = {}
         # The nodes of each shape, sorted by name.
         self.nodes_by_shape: dict[str, list[core.Node]] = {shape.name: [] for shape in cluster.shapes}
         # The unfinished pods of each node, and the pods of each controller by its uid. They are kept encoded,
@@ -177,6 +183,9 @@ class ClusterModel:
         needs = self._claims.needs(pod) if self._claims and claim_names(pod) else VolumeNeeds()
         if needs.nodes:
             pod_shape = replace(pod_shape, claim_constraints=tuple(needs.nodes))
+        standing = self._cluster.standing and self._cluster.standing(pod)
+        if standing and standing.stays_at_home:
+            pod_shape = kept_at_home(pod_shape, pod, standing, self.nodes | self.new_nodes)
         if self.devices is None or not may_need_claims(pod) or needs.obstacle:
             return pod_shape, needs.obstacle
         of_devices = self.devices.needs(self.cycle, pod, pod_shape)

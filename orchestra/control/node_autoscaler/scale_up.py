@@ -179,6 +179,7 @@ class ScaleUpPlanner:
         name = f"new {shape.name} {len(self._simulated)}"
         node = shape.template(name, self._examples[shape.name])
         self._model.view.set_node(node)
+        self._model.new_nodes[name] = node
         example = self._examples[shape.name]
         if self._model.devices is not None and example is not None:
             self._model.devices.copy_node(name_of(example), name)
@@ -199,6 +200,7 @@ class ScaleUpPlanner:
         for pod in self._daemon_pods.pop(name):
             self._model.release(pod)
         self._model.view.remove_node(name)
+        del self._model.new_nodes[name]
         if self._model.devices is not None:
             self._model.devices.remove_node(name)
 

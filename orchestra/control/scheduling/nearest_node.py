@@ -8,7 +8,6 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
-from orchestra.control.scheduling.advice.reasons import NodeExaminer, RejectionReason, distance, nearest_text
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
@@ -76,6 +75,13 @@ class NearestNodeReporter:
 
     async def _describe_nearest(self, shape: PodShape) -> str:
         """Describes why the nearest node rejects the pod. Returns "" if there is no node, or one fits now."""
+        from orchestra.control.scheduling.advice.reasons import (
+            NodeExaminer,
+            RejectionReason,
+            distance,
+            nearest_text,
+        )
+
         cycle = self._cycle()
         # The event's readers may be allowed to see only this pod, hence `name_of=None`. With an empty
         # `space`, the reasons omit the needed and free disk space.

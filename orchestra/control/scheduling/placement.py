@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.base.clock import Clock
+from orchestra.control.home.tracker import Home
 from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.pod_shape import PodShape, as_placed, shape_of
@@ -50,6 +51,7 @@ class Placer:
         cache: SchedulerCache,
         claims: PodClaims,
         selections: PolicySelections,
+        home: Home,
         preemptor: Preemptor,
         space: CapacityTracker,
         clock: Clock,
@@ -57,6 +59,7 @@ class Placer:
         self._cache = cache
         self._claims = claims
         self._selections = selections
+        self._home = home
         self._preemptor = preemptor
         self._space = space
         self._clock = clock
@@ -78,6 +81,11 @@ class Placer:
         view.release(uid)
         cache.reserved.pop(uid, None)
         needs = self._claims.needs(pod)
+        if (confinement := self._home.confinement(pod)) is not None:
+            if confinement.standing.stays_at_home:
+                needs.nodes.append((confinement.nodes, confinement.standing.rejection_reason))
+            elif not needs.selected_node:
+                needs.avoided |= view.nodes.keys() - confinement.nodes
         node = None
         preemption = None
         rejected_shape = None

@@ -6,12 +6,12 @@ At a configurable interval, it has `algorithm/rebalancing.py` plan one move, and
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, plan_moves, rebooting_node
+from orchestra.control.home.nodes import away_nodes
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,
@@ -29,6 +29,9 @@ from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.authors import controller_author, writing_as
 from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
+
+if TYPE_CHECKING:
+    from orchestra.control.scheduling.algorithm.rebalancing import Move
 
 log = get_logger("rebalancer")
 
@@ -93,7 +96,7 @@ class Rebalancer:
                 with writing_as(controller_author("rebalancer")):
                     await self._evict(move)
 
-    def _workload(self, move: Move) -> Workload | None:
+    def _workload(self, move: "Move") -> Workload | None:
         metadata = move.owner.metadata
         owner = self._informers.of(kind_of(move.owner)).get(metadata.namespace, metadata.name)
         return None if owner is None else Workload(owner, self._pods.by_index(BY_CONTROLLER, metadata.uid))
@@ -116,7 +119,9 @@ class Rebalancer:
             self._last_move = None
         return True
 
-    async def _plan(self) -> Move | None:
+    async def _plan(self) -> "Move | None":
+        from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, plan_moves
+
         informer_of = self._informers.of
         owners = [
             each
@@ -127,13 +132,15 @@ class Rebalancer:
         budgets = informer_of(POD_DISRUPTION_BUDGET).list()
         # A pod that a NetworkPolicy selects must not move to a node that cannot enforce NetworkPolicies.
         network_policies = informer_of(NETWORK_POLICY).list()
+        # The scheduler gives most pods no away node while they fit at home.
+        targets = self._steady - away_nodes(self._nodes.list()).keys()
         slice_began_ns = self._now_ns()
         for move in plan_moves(
             self._nodes.list(),
             self._pods.iterate_sync(),
             owners,
             budgets,
-            lambda node: node in self._steady,
+            lambda node: node in targets and node in self._steady,
             network_policies,
             informer_of(NAMESPACE).list(),
         ):
@@ -145,7 +152,9 @@ class Rebalancer:
                 slice_began_ns = self._now_ns()
         return None
 
-    async def _evict(self, move: Move) -> None:
+    async def _evict(self, move: "Move") -> None:
+        from orchestra.control.scheduling.algorithm.rebalancing import rebooting_node
+
         # The cluster may have changed while the plan was made, so the workload is checked again.
         workload = self._workload(move)
         metadata = move.pod.metadata

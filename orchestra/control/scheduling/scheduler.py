@@ -16,7 +16,8 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.control.home.applications import Standing
+from orchestra.control.home.tracker import Home
 from orchestra.control.scheduling.binding import Binder
 from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.pod_states import (
@@ -65,6 +66,8 @@ if TYPE_CHECKING:
 BATCH = 256
 # A round ends once its decisions have taken this long, so that later decisions see the latest changes.
 ROUND_NS = NS_PER_SECOND // 10
+# No change in the cluster ends the wait of a pod that is too new for a public node.
+_TOO_NEW_RETRY_NS = 3 * NS_PER_SECOND
 
 _Write = Callable[[], Coroutine[None, None, object]]
 # The default time budget is shared with the controllers, whose hundreds of tasks would starve the scheduler.
@@ -88,6 +91,7 @@ class Scheduler(Actor):
         self._preemptor = Preemptor(objects, informers, recorder)
         self._policies = informers.of(NETWORK_POLICY)
         self.selections = PolicySelections()
+        self.home = Home(objects, informers, clock)
         self.space = CapacityTracker(on_room=partial(self._retry_pods_of_claim, UNBOUND))
         self._csi_informers = informers.of(CSI_DRIVER), informers.of(CSI_STORAGE_CAPACITY)
         self._nearest = NearestNodeReporter(self._pods, recorder, lambda: self._cache.cycle)
@@ -112,6 +116,7 @@ class Scheduler(Actor):
         ):
             informer.subscribe(self.space.object_changed)
         self._policies.subscribe(self._policy_changed)
+        self.home.on_change = self._retry_unschedulable
         informers.of(DEVICE_CLASS).subscribe(lambda old, new: self._wake.set())
         self._volumes.claims.subscribe(self._claim_changed)
         self._volumes.attachments.subscribe(self._volume_limits_changed, parts=NO_PART)
@@ -127,11 +132,14 @@ class Scheduler(Actor):
         self._cache = cache = SchedulerCache(self._informers, self._clock, self._wake.set)
         self.mailbox = self._queue = cache.queue
         claims = PodClaims(self._volumes, cache.view, self.space)
-        self._placer = Placer(cache, claims, self.selections, self._preemptor, self.space, self._clock)
+        self._placer = Placer(
+            cache, claims, self.selections, self.home, self._preemptor, self.space, self._clock
+        )
         self._binder = Binder(self._objects, cache, self._preemptor, self.space, self._recorder, self._clock)
 
     def start(self, supervisor: Supervisor) -> None:
         supervisor.start("scheduler", self)
+        supervisor.start("home-records", self.home.records.run)
         supervisor.start("nearest-nodes", self._nearest.run)
 
     def release(self) -> None:
@@ -148,6 +156,8 @@ class Scheduler(Actor):
 
     def why_unplaced(self, pods: Sequence[core.Pod], node: core.Node, present: Sequence[core.Pod]) -> str:
         """Returns why `pods` could not move to a node that has the pods `present`, or "" if they could."""
+        from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+
         why = why_unplaced(pods, node, present, self.selections, self._cache.cycle)
         if why or self._devices is None or not any(map(has_claims, pods)):
             return why
@@ -172,8 +182,11 @@ class Scheduler(Actor):
         if old is not None:
             # A changed or deleted policy may no longer select a pod, which may then use nodes that cannot
             # enforce NetworkPolicies.
-            self._queue.retry_unschedulable(self._clock.monotonic_ns())
-            self._wake.set()
+            self._retry_unschedulable()
+
+    def _retry_unschedulable(self) -> None:
+        self._queue.retry_unschedulable(self._clock.monotonic_ns())
+        self._wake.set()
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
@@ -189,14 +202,12 @@ class Scheduler(Actor):
 
     def _csi_node_changed(self, old: storage.CSINode | None, new: storage.CSINode | None) -> None:
         if old is not None or self.space.required_drivers:
-            self._queue.retry_unschedulable(self._clock.monotonic_ns())
-            self._wake.set()
+            self._retry_unschedulable()
 
     def _volume_limits_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         """Retries the unschedulable pods after a CSIDriver has changed or a VolumeAttachment has gone."""
         if old is not None:
-            self._queue.retry_unschedulable(self._clock.monotonic_ns())
-            self._wake.set()
+            self._retry_unschedulable()
 
     def _storage_changed(self, key_of: Callable[[ObjectT], str], old: ObjectT, new: ObjectT) -> None:
         self._retry_pods_of_claim(key_of(latest(old, new)))
@@ -268,6 +279,8 @@ class Scheduler(Actor):
         revision = self._pods.revision
         await self._policies.catch_up(revision)
         await self._namespaces.catch_up(revision)
+        if self.home.away:
+            await self.home.catch_up(revision)
         if self._devices is not None:
             await self._devices.catch_up(revision)
         self._wake.clear()
@@ -392,6 +405,8 @@ class Scheduler(Actor):
         )
         now_ns = self._clock.monotonic_ns()
         self._queue.failed(key, now_ns, unschedulable=True, caller_retries=is_retried_by_cache)
+        if Standing.TOO_NEW.rejection_reason in needs.obstacle:
+            self._queue.retry_by(key, now_ns + _TOO_NEW_RETRY_NS)
         if self._devices is not None and devices is not None:
             writes += self._devices.writes_while_waiting(pod, devices, node, is_preempting=bool(preemption))
             # Volumes and the nomination wait for the extended claim, which admission may refuse.

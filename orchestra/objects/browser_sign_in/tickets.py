@@ -15,6 +15,9 @@ field names the type of the message, so that one type cannot be used as another.
 3. The proxy verifies the ticket, and replaces the cookie with a *session*: the same IDENTITY, with a
    signature that covers the host name. From then on, each proxy admits the browser without the masters.
 
+A public node that gets no secrets of private names signs with `away_key`, and its tickets are signed with
+that too. So it can make no session that a proxy at home accepts.
+
 IDENTITY is `SECONDS|USER|,GROUP,GROUP,` in unpadded base64url, where SECONDS is the Unix time of the sign-in.
 """
 
@@ -56,6 +59,8 @@ class SignInRequest(NamedTuple):
     challenge: str
     # The path and the query to which the browser returns.
     target: str
+    # Whether the proxy has signed it with `away_key`.
+    is_away: bool = False
 
 
 def escape_name(name: str) -> str:
@@ -69,20 +74,30 @@ def _signature(key: bytes, *fields: str) -> str:
     return hmac.new(key, "|".join(fields).encode(errors="replace"), hashlib.sha256).hexdigest().upper()
 
 
+def away_key(key: bytes) -> bytes:
+    return hmac.digest(key, b"away", hashlib.sha256)
+
+
 def parse_request(key: bytes, query: Mapping[str, str]) -> SignInRequest:
     """Verifies the query parameters of a request for APPLICATION_PATH. Raises: BadRequest."""
     authority = query.get("authority", "")
     challenge = query.get("challenge", "")
     encoded_target = query.get("target", "")
-    expected = _signature(key, REQUEST, authority, challenge, encoded_target)
-    if not hmac.compare_digest(expected.encode(), query.get("signature", "").encode(errors="replace")):
+    signature = query.get("signature", "").encode(errors="replace")
+    is_home, is_away = (
+        hmac.compare_digest(
+            _signature(each, REQUEST, authority, challenge, encoded_target).encode(), signature
+        )
+        for each in (key, away_key(key))
+    )
+    if not is_home and not is_away:
         raise BadRequest("this link is outdated, or is not from an application of this cluster")
     target = quote(decode_base64url(encoded_target + "=="), safe="!$%&'()*+,/:;=?@[]^`{|}")
     if len(target) > _TARGET_CHARS_MAX:
         target = target.partition("?")[0]
     if len(target) > _TARGET_CHARS_MAX or not target.startswith("/"):
         target = "/"
-    return SignInRequest(authority, challenge, target)
+    return SignInRequest(authority, challenge, target, is_away)
 
 
 def fitting_groups(user: str, groups: Sequence[str]) -> list[str]:
@@ -100,6 +115,7 @@ def ticket_url(key: bytes, request: SignInRequest, user: str, groups: Sequence[s
     identity = base64.urlsafe_b64encode(text.encode()).decode().rstrip("=")
     if len(identity) > _IDENTITY_CHARS_MAX:
         raise BadRequest("your user name and your groups do not fit into a cookie")
-    signature = _signature(key, TICKET, request.authority, request.challenge, identity)
+    signing_key = away_key(key) if request.is_away else key
+    signature = _signature(signing_key, TICKET, request.authority, request.challenge, identity)
     separator = "&" if "?" in request.target else "?"
     return f"https://{request.authority}{request.target}{separator}{TICKET_PARAMETER}={identity}.{signature}"

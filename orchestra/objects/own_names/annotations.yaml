@@ -387,6 +387,13 @@ sections:
 - title: Labels that you set
   form: label
   names:
+    orchestra.dev/home:
+      where: Node
+      by: you
+      means: >-
+        With `true`, a public node counts as a machine at home, and gets the pods, Secrets, volumes and TLS keys of
+        private applications.
+      see: how-to/sites.md#what-stays-at-home
     orchestra.dev/proxy:
       where: Node
       values: true false

@@ -13,6 +13,7 @@ from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.edge.context import Edge
 from orchestra.control.edge.demand import EdgeDemand
+from orchestra.control.home.tracker import Home
 from orchestra.master.tree.control_plane import start_edge
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
@@ -57,7 +58,8 @@ async def leading(world):
     """One term of a leader. Yields its edge and its feed, once the model is complete."""
     feed = RouteFeed(SessionTable(world.liveness, world.clock))
     context = world.group.context
-    edge = OnDemand(lambda: lambda: Edge(context, feed, lambda: asyncio.sleep(0, "")))
+    home = Home(context.objects, context.informers, context.clock)
+    edge = OnDemand(lambda: lambda: Edge(context, feed, lambda: asyncio.sleep(0, ""), home))
     async with Supervisor("term") as tasks:
         start_edge(EdgeDemand(context, feed), edge, tasks)
         await asyncio.wait_for(feed.completed.wait(), 60)

@@ -10,11 +10,13 @@ from typing import Final
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
 from orchestra.control.agents.mesh.placement import location_of, site_of
+from orchestra.control.home.nodes import away_nodes
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects import names
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.network.sites import is_dns_name, is_private
 from orchestra.objects.network.wireguard import vpn
+from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import gives_pods_addresses
 from orchestra.objects.validation.addresses import ip_problem
@@ -155,6 +157,18 @@ def routes_problem(node: str, state: pb.GatewayState, proxy_nodes: Sequence[str]
             f"{names.PROXY_LABEL}=true, or choose another with `orchestra vpn gateway --node`"
         )
     return f"clients reach no Ingresses and Gateway routes, because {why}"
+
+
+def keys_problem(name: str, nodes: Sequence[core.Node]) -> str:
+    """Returns why a gateway serves private names without their certificates and passwords, or ""."""
+    is_master = any(is_marked_as_master(node) for node in nodes if node.metadata.name == name)
+    if is_master or name not in away_nodes(nodes):
+        return ""
+    return (
+        f"the gateway {name} is a public node, and gets no keys of private names. Clients get a self-signed "
+        "certificate for these, and 503 where they need a password. Choose a node at home with "
+        f"`orchestra vpn gateway --node`, or run `orchestra label node {name} {names.HOME_LABEL}=true`"
+    )
 
 
 def gateway_status(

@@ -250,8 +250,9 @@ class VpnHandlers:
         ranges = ranges_of(await self._objects.get(SERVICE_CIDR, "", KUBERNETES))
         services = service_networks((await self._objects.list(SERVICE_CIDR)).items)
         status = gateways.gateway_status(gateway, node, state, ranges, services)
-        with_proxy = proxy_nodes((await self._objects.list(NODE)).items)
-        status.routes_problem = gateways.routes_problem(gateway.node, state, with_proxy)
+        nodes = (await self._objects.list(NODE)).items
+        unserved = gateways.routes_problem(gateway.node, state, proxy_nodes(nodes))
+        status.routes_problem = unserved or gateways.keys_problem(gateway.node, nodes)
         return status
 
     def _client_status(

@@ -20,6 +20,7 @@ from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
+from orchestra.control.home.tracker import Home
 from orchestra.objects.kinds import NODE, POD, ApiObject
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informer, Informers
@@ -109,6 +110,8 @@ class ControllerContext:
     clock: Clock
     settings: ControllerSettings
     loads: PodLoads
+    # None for controllers without a scheduler.
+    home: Home | None = None
     selections: PodSelectorIndex = field(init=False)
     bursts: PodBursts = field(init=False)
     sites: Sites = field(init=False)

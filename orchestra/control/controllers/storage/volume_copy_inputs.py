@@ -138,6 +138,7 @@ class VolumeObserver:
         memory = self.memories.get(volume.metadata.name) or VolumeMemory()
         clock = self._context.clock
         liveness = self._context.liveness
+        home = self._context.home
         node = volumes.node_of(volume)
         return VolumeObserved(
             volume,
@@ -163,6 +164,9 @@ class VolumeObserver:
             ),
             mirror_report=partial(self._context.liveness.mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
+            refuses_copy=lambda pods, holder, node: (
+                home is not None and home.refuses_copy(pods, holder, node)
+            ),
             why_unplaced=lambda pods, node: self._why_unplaced(
                 pods, node, self.caches.pods.by_index(BY_NODE, node.metadata.name)
             ),

@@ -15,6 +15,7 @@ from orchestra.control.scheduling.advice.commands import edit_command, edited, p
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text
 from orchestra.control.scheduling.advice.model import SimulatedCluster
 from orchestra.control.scheduling.advice.reasons import (
+    HOSTNAME,
     UNSCHEDULABLE_TAINT,
     RejectionReason,
     requirement_text,
@@ -149,6 +150,12 @@ class ChangeProposer:
                 yield ProposedChange(f"bring {node} back", ChangeImpact.SETTING, edit_cluster=revive)
             case "taint":
                 yield from _taint_changes(reason.key, node)
+            case "home":
+                yield ProposedChange(
+                    f"choose {node}, which then gets the pod's Secrets",
+                    ChangeImpact.LARGE,
+                    edit=lambda spec: spec.nodeSelector.update({HOSTNAME: node}),
+                )
             case "label":
                 yield from self._label_changes(reason, node)
             case "resource":

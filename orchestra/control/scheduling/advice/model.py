@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
+from orchestra.control.home.applications import reported_standing
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
+from orchestra.control.scheduling.plugins.home import kept_at_home
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.admission.priorities import USER_PRIORITY_MAX
 from orchestra.objects.pods.phases import FINISHED
@@ -100,6 +102,10 @@ class SimulatedCluster:
         self._selections = PolicySelections(snapshot.policies)
         # The simulated `status.used` of each of the snapshot's quotas, in the same order.
         self._quota_usage = [amounts.parse_amounts(quota.status.used) for quota in snapshot.quotas]
+        # Why the scheduler keeps pods at home, by `_family_of`.
+        self._standings = {
+            _family_of(pod): standing for pod in snapshot.pods if (standing := reported_standing(pod))
+        }
         self._undo = ExitStack()
         # A lower bound on the priorities of the pods on nodes. A pending pod can preempt only if its own
         # priority is higher. `_put` lowers the bound when it places a pod, and nothing raises it again.
@@ -144,6 +150,7 @@ class SimulatedCluster:
         obstacle = ""
         if self.snapshot.storage is not None and claim_names(pod):
             shape, obstacle = self.snapshot.storage.constrain(self.view, pod, shape)
+        shape = kept_at_home(shape, pod, self._standings.get(_family_of(pod)), self.nodes)
         if self.snapshot.devices is not None and may_need_claims(pod) and not obstacle:
             needs = self.snapshot.devices.needs(self.cycle, pod, shape)
             obstacle = needs.obstacle
@@ -214,6 +221,11 @@ class SimulatedCluster:
     def _drop_node(self, name: str) -> None:
         del self.nodes[name]
         self.view.remove_node(name)
+
+
+def _family_of(pod: core.Pod) -> str:
+    """Returns a text that a pod shares with its replicas."""
+    return next((each.uid for each in pod.metadata.ownerReferences if each.controller), name_of(pod))
 
 
 def _quota_usage_after(

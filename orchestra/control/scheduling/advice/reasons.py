@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
+from orchestra.control.home.applications import standing_in
 from orchestra.control.scheduling.advice.formatting import abbreviated_list, amount_text, count_text
 from orchestra.control.scheduling.algorithm.cycle import RuleViolation, SchedulingCycle
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -160,6 +161,9 @@ class NodeExaminer:
             yield _CORDONED
         elif message == "node(s) were not ready":
             yield _NOT_READY
+        elif standing := standing_in(message):
+            text = f"has a public address, and the pod stays at home because {standing.value}"
+            yield RejectionReason("home", text)
         elif "untolerated taint" in message:
             yield from self._taints(node)
         elif message == affinity.REJECTION_REASON:

@@ -100,8 +100,8 @@ class PodShape:
     policy: str = ""
     # The container images. Nodes that already have them score higher.
     images: tuple[str, ...] = ()
-    # The constraints from the pod's PersistentVolumeClaims and ResourceClaims, each as (names of the allowed
-    # nodes, rejection reason for all other nodes). `shape_of` leaves this empty, and the caller fills it in.
+    # The constraints from the pod's PersistentVolumeClaims and ResourceClaims, and from `control/home`,
+    # each as (names of the allowed nodes, rejection reason for all other nodes). The caller fills it in.
     claim_constraints: tuple[tuple[frozenset[str], str], ...] = ()
     # How well the nodes suit these claims, each as (score's name, node, score). The caller fills it in too.
     claim_scores: tuple[tuple[ClaimScore, str, int], ...] = ()

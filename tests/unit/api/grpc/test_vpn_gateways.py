@@ -4,7 +4,13 @@ from ipaddress import ip_network
 
 import pytest
 
-from orchestra.api.grpc.vpn.gateways import choose_cidr, default_node, parse_endpoint, routes_problem
+from orchestra.api.grpc.vpn.gateways import (
+    choose_cidr,
+    default_node,
+    keys_problem,
+    parse_endpoint,
+    routes_problem,
+)
 from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
 from orchestra.cli.printing.wireguard_config import config_text
 from orchestra.objects.network.sites import UPLINK_ANNOTATION
@@ -17,6 +23,12 @@ def node(name, *addresses, ready="True"):
     for kind, address in zip(("InternalIP", "ExternalIP"), addresses, strict=False):
         status.addresses.add(type=kind, address=address)
     return core.Node(metadata={"name": name}, status=status)
+
+
+def test_a_public_gateway_beside_a_home_is_said_to_lack_the_private_keys():
+    nodes = [node("vm", "198.51.100.1"), node("pi", "10.0.0.2")]
+    assert "orchestra label node vm orchestra.dev/home=true" in keys_problem("vm", nodes)
+    assert keys_problem("pi", nodes) == keys_problem("vm", nodes[:1]) == ""
 
 
 def test_a_ready_node_with_a_public_address_is_preferred():

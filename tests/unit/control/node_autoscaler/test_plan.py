@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from orchestra.control.home.applications import Standing
 from orchestra.control.node_autoscaler.model import ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.plan import fill_plan
 from orchestra.control.node_autoscaler.scale_down import (
@@ -62,6 +63,13 @@ def test_the_first_shape_that_helps_is_ordered_up_to_its_limit():
     assert plan(
         [], pods("?"), (PI, BIG), records={"pi": ShapeRecord().with_failure(0, "no stock", NOW)}
     ).add == {"big": 1}
+
+
+def test_no_public_machine_is_ordered_for_a_pod_that_stays_at_home():
+    rented = replace(BIG, labels={"orchestra.dev/public-address": "own"})
+    waiting = pods("aaaa") + pods("?", 1, "s")
+    assert plan([node("a")], waiting, (rented, PI), standing=lambda pod: Standing.UNDECIDED).add == {"big": 1}
+    assert plan([node("a")], waiting, (rented, PI), standing=lambda pod: Standing.PRIVATE).add == {"pi": 1}
 
 
 def test_labels_and_taints_of_a_shape_count():

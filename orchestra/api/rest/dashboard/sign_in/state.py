@@ -41,7 +41,12 @@ def _hash(browser: str) -> str:
 
 def encrypt_state(keys: SessionKeys, pending: PendingSignIn, browser: str, now_seconds: int) -> str:
     """Returns the parameter. `browser` is the value of the browser's random cookie."""
-    text = json.dumps([_hash(browser), *pending], separators=(",", ":"))
+    request = pending.application
+    # The callback may reach a master of 0.7.0, which knows only three fields.
+    application = request if request is None or request.is_away else request[:3]
+    text = json.dumps(
+        [_hash(browser), pending.nonce, pending.code_verifier, application], separators=(",", ":")
+    )
     return cipher_of(keys).encrypt_at_time(text.encode(), now_seconds).decode()
 
 

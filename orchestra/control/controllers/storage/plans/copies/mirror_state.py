@@ -73,6 +73,7 @@ def can_be_peer(observed: VolumeObserved, node: core.Node) -> bool:
         and not why_unsupported(node)
         and disk_failure(node) is None
         and observed.is_in_topology(node)
+        and not observed.stays_off(node)
         and not (is_tainted and observed.why_ruled_out(node, include_transient_taints=True))
     )
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.failover import tolerates
 from orchestra.objects import volumes
+from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.objects.pods.placement import selects_node, successor_on
 from orchestra.objects.volumes.copies import (
@@ -206,6 +207,8 @@ class VolumeObserved:
     find_group: Callable[[], ColocationGroup] | None = None
     # Returns "" if the scheduler would fit all these pods on the node. Otherwise: 'pod "NAME" (REASON)'.
     why_unplaced: Callable[[Sequence[core.Pod], core.Node], str] = lambda pods, node: ""
+    # Returns whether the data of these pods, which the first node has, stays at home and off the second node.
+    refuses_copy: Callable[[Sequence[core.Pod], str, str], bool] = lambda pods, holder, node: False
     # Returns whether the allowedTopologies of the volume's class include a node.
     is_in_topology: Callable[[core.Node], bool] = lambda node: True
     # Returns a connected node's latest report about its copy of this mirrored volume, or None.
@@ -318,8 +321,25 @@ class VolumeObserved:
         pod_and_reason = self.why_unplaced(self._successors_on(node, self.group.pods), node)
         return f"cannot take {pod_and_reason}" if pod_and_reason else ""
 
+    def stays_off(self, node: core.Node) -> bool:
+        """Whether the data stays at home, and a public node neither has it nor was chosen for it."""
+        name = node.metadata.name
+        if not self.refuses_copy(self.group.pods, self.node, name):
+            return False
+        copies = self.copies()
+        holders = [copies.replica.node] if copies.replica else []
+        if copies.task:
+            holders.append(copies.task.node)
+        if volumes.is_mirrored(self.volume):
+            from orchestra.objects.volumes.mirrors import read_mirror
+
+            holders.append(read_mirror(self.volume).peer)
+        return name not in holders
+
     def why_ruled_out(self, node: core.Node, *, include_transient_taints: bool = False) -> str:
         """Returns the selector, taint or unreachable volume that excludes a node for the group, or ""."""
+        if self.stays_off(node):
+            return f"is a public node, and {self.claim} stays at home (or label the node {HOME_LABEL}=true)"
         group = self.group
         for pod in self._successors_on(node, group.pods):
             if not _selects(pod, node):

@@ -27,6 +27,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Wait,
     Write,
 )
+from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copies, Copy
@@ -170,7 +171,12 @@ def _place_replica(observed: VolumeObserved, copies: Copies) -> CopyStep | None:
             return None
         return _switch_node(copies, best)
     best = _best_node(observed, first, full)
-    return _switch_node(copies, best) if best else _report_problem(copies, "no second node can run its pods")
+    if best:
+        return _switch_node(copies, best)
+    problem = "no second node can run its pods"
+    if any(map(observed.stays_off, observed.nodes())):
+        problem += f", and a public node gets no copy of it without the label {HOME_LABEL}=true"
+    return _report_problem(copies, problem)
 
 
 def _best_node(observed: VolumeObserved, first: VolumeObserved, full: set[str]) -> str:

@@ -5,6 +5,7 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from typing import NamedTuple
 
 from orchestra.control.controllers.plans.failover import tolerates
+from orchestra.control.home.nodes import away_nodes, chosen_nodes
 from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import PublicAddress, public_address_of
 from orchestra.objects.pods.placement import is_stranded, named_nodes, selects_node, successor_on
@@ -52,7 +53,8 @@ def new_nodes(
     """Returns the node that keeps or gets each piece of data, or "" if none fits.
 
     Data that pods need together goes to the node that has a part of it already, or else to `to`, or else to
-    one that can run those pods. Among these, the order of preference is:
+    one that can run those pods. What was on a private node goes to an away node only if they ask for it.
+    The order of preference is:
 
     1. a private node, or a public one if the lost node is among `were_public`;
     2. one that gets other data of the same lost node;
@@ -60,6 +62,8 @@ def new_nodes(
     """
     existing = {node.metadata.name for node in nodes}
     chosen = {each: each.node for each in data if each.node in existing}
+    by_name = {node.metadata.name: node for node in nodes}
+    away = away_nodes(nodes)
     successors: set[tuple[str, str]] = set()
     for group, users in _groups(data, pods, existing):
         lost = [each for each in group if each.node not in existing]
@@ -70,7 +74,12 @@ def new_nodes(
             was_public = all(each.node in were_public for each in lost)
             counts = Counter(chosen.values())
             ranks = []
-            for each in _fitting(nodes, users, is_mirrored=any(each.is_mirrored for each in lost)):
+            asked_for = {name for pod in users for name in chosen_nodes(pod.spec, by_name, away)}
+            excluded = set() if was_public else away.keys() - asked_for
+            allowed = [each for each in nodes if each.metadata.name not in excluded]
+            for each in _fitting(
+                allowed, existing, users, is_mirrored=any(each.is_mirrored for each in lost)
+            ):
                 name = each.metadata.name
                 is_new = (lost[0].node, name) not in successors
                 ranks.append((is_public(each) != was_public, is_new, counts[name], name))
@@ -103,8 +112,9 @@ def _groups(
         yield group, list(users.values())
 
 
-def _fitting(nodes: Sequence[core.Node], pods: Sequence[core.Pod], *, is_mirrored: bool) -> list[core.Node]:
-    existing = {node.metadata.name for node in nodes}
+def _fitting(
+    nodes: Sequence[core.Node], existing: Container[str], pods: Sequence[core.Pod], *, is_mirrored: bool
+) -> list[core.Node]:
     fitting = [node for node in nodes if _can_run(node, pods, existing)]
     # If no node supports mirrored volumes, the restore says what the chosen one lacks.
     return [node for node in fitting if is_mirrored and not why_unsupported(node)] or fitting

@@ -259,6 +259,19 @@ def test_the_replica_of_an_unchanged_volume_writes_nothing_to_the_store():
     assert world.volume.metadata.resourceVersion == before
 
 
+def test_data_that_stays_at_home_reaches_a_public_node_only_by_a_move():
+    def at_home(observed):
+        return plan(replace(observed, refuses_copy=lambda pods, holder, node: holder == "n1"))
+
+    world = World(REPLICATED, at_home)
+    world.settle()
+    assert (world.disks["n2"], world.disks["n3"]) == ({}, {})
+    assert "a public node gets no copy of it" in world.copies.problem
+    world.ask("move", "n2")
+    world.settle()
+    assert world.node == "n2"
+
+
 def test_a_snapshot_is_restored_elsewhere_long_after_the_node_with_its_pod_was_lost():
     world = World()
     world.ask("snapshot", "n2", "one")

@@ -64,12 +64,14 @@ def test_the_rest_joins_what_an_earlier_restore_has_placed():
     assert chosen([volume("a"), unrelated], nodes, [pod("a", "/srv/data")]) == ["n1", "n2"]
 
 
-def test_private_data_goes_to_a_public_node_only_if_no_other_fits():
+def test_private_data_goes_to_a_public_node_only_if_its_pods_ask_for_it():
     nodes = [node("a-vm", public="own"), node("pi")]
     data = [volume("a"), volume("b"), volume("c", "pi")]
     pods = [pod("a", nodeSelector={"name": "a-vm"}), pod("b")]
     assert chosen(data, nodes, pods) == ["a-vm", "pi", "pi"]
     assert chosen(data, nodes, pods, were_public={"old"}) == ["a-vm", "a-vm", "pi"]
+    nodes[1].spec.unschedulable = True
+    assert chosen(data, nodes, pods) == ["a-vm", "", "pi"]
 
 
 def test_a_mirrored_volume_goes_to_a_node_that_supports_it():
