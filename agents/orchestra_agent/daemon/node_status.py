@@ -106,6 +106,7 @@ class NodeStatus:
             conditions=self._conditions(),
             addresses=self._addresses(),
             uplink=self._network.mesh.uplink(),
+            proxy_sockets=self._network.exposure.proxy_sockets,
             # The pod CIDRs that a master has assigned to this node before, if any. The node gets them again
             # if its Node object was deleted.
             pod_cidrs=self._network.topology.node(settings.name).pod_cidrs,
@@ -149,6 +150,7 @@ class NodeStatus:
             conditions=self._conditions(),
             addresses=self._addresses(),
             uplink=self._network.mesh.uplink(),
+            proxy_sockets=self._network.exposure.proxy_sockets,
             images=self._images(self._address.value),
             device_capacity=self._devices.capacity,
             device_allocatable=self._devices.allocatable,

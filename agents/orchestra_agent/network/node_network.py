@@ -96,7 +96,9 @@ class NodeNetwork:
         self.catalog = proxy.catalog
         self.published_tcp_ports = proxy.published_tcp_ports
         self.topology = Topology()
-        self.exposure = NodeExposure(settings, address, self.topology, self.catalog.exposure)
+        self.exposure = NodeExposure(
+            settings, address, self.topology, self.catalog, listener.conditions_changed
+        )
         self.pods = PodLinks(self.catalog, proxy)
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition

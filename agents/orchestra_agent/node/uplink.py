@@ -4,12 +4,20 @@ import contextlib
 import socket
 import time
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Final
 
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.node.tunnels import OUTSIDE, full_tunnel, physical_route
 
+_DMI: Final = Path("/sys/class/dmi/id")
+# By file. The vendors "Google" and "Microsoft Corporation" make other machines too. The number is Azure's.
+_CLOUDS: Final = {
+    "sys_vendor": ("Amazon EC2", "Alibaba Cloud", "Tencent Cloud"),
+    "product_name": ("Google Compute Engine",),
+    "chassis_asset_tag": ("OracleCloud.com", "HUAWEICLOUD", "7783-7084-3265-9085-8269-3286-77"),
+}
 _DISCARD_PORT: Final = 9
 # How often the ARP table is read while the router's entry is being resolved, and the pause before each read.
 _RESOLVE_READS: Final = 10
@@ -34,7 +42,21 @@ def describe(address: str, public_address: str = "", *, resolve: bool = True) ->
         uplink.has_full_tunnel = any(full_tunnel(kernel, each) not in (0, own.link) for each in OUTSIDE)
         if router := _router(kernel, own.link):
             uplink.router_mac = _mac_of(router) or (_resolve(router) if resolve else b"")
+        # A container on such a machine sees its firmware, but has only virtual devices.
+        links = {each.link for each in kernel.assigned_addresses() if not each.ip.is_loopback}
+        devices = map(kernel.link, links)
+        uplink.is_in_cloud = is_cloud_vm(_DMI) and any(each.is_ethernet and not each.kind for each in devices)
     return uplink
+
+
+def is_cloud_vm(dmi: Path) -> bool:
+    """Whether the firmware's description in the folder `dmi` names a cloud with 1:1 NAT."""
+    for file, names in _CLOUDS.items():
+        # Many machines, such as a Raspberry Pi, have no such description.
+        with contextlib.suppress(OSError):
+            if (dmi / file).read_text(errors="replace").strip() in names:
+                return True
+    return False
 
 
 def _router(kernel: Rtnetlink, link: int) -> str:

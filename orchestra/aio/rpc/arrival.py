@@ -24,6 +24,11 @@ class Arrival(NamedTuple):
     # The name of the master that has accepted the connection.
     master: str = ""
 
+    @property
+    def is_local(self) -> bool:
+        """Whether the connection comes from the master's own machine."""
+        return bool(self.source) and self.source in (self.destination, _LOOPBACK)
+
     def metadata(self) -> Metadata:
         """Returns the metadata for the call that passes the session on."""
         return ((ARRIVAL, ",".join(self)),)

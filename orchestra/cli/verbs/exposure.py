@@ -13,8 +13,8 @@ from orchestra.cli.resources.finding import find
 from orchestra.cli.session import Session
 from orchestra.objects import kinds
 from orchestra.objects.exposure import policy
-from orchestra.objects.exposure.subjects import can_expose
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
+from orchestra.objects.generic.exposed import can_expose
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.network.ranges import KUBERNETES, comma_separated
 from orchestra.objects.workloads.pod_owners import WORKLOADS

@@ -117,6 +117,8 @@ class AgentSession:
         self.has_certificate = False
         # How the node's machine is connected. It is None for an agent that cannot join a mesh.
         self.uplink: agent.Uplink | None = None
+        # Whether the leader has reached the agent through the NAT in front of it.
+        self.has_open_nat = False
         # Whether the agent's flag --labels names the node's site.
         self.has_own_site_label = False
         # Whether the agent has closed the stream cleanly.

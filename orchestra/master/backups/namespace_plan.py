@@ -13,7 +13,7 @@ from orchestra.master.backups import namespace_copy
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects import devices, kinds, volumes
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, ScopeRecord
-from orchestra.objects.exposure.subjects import can_expose, keys_of
+from orchestra.objects.generic.exposed import can_expose, keys_of
 from orchestra.objects.kinds import Kind
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.pods.phases import FINISHED

@@ -10,6 +10,10 @@ from orchestra.pb import core
 # The Node label in which the agent reports its `PublicAddress`. An agent that does not set it serves
 # everything to everybody.
 PUBLIC_ADDRESS_LABEL: Final = "orchestra.dev/public-address"
+# The values of `nat` in UPLINK_ANNOTATION: the internet may reach the machine's private address. A guest has
+# joined a site without such machines, as a cloud's VM does through the owner's VPN.
+OPEN_NAT: Final = "open"
+GUEST_NAT: Final = "guest"
 
 
 class PublicAddress(StrEnum):
@@ -19,6 +23,8 @@ class PublicAddress(StrEnum):
     OWN = "own"
     # The agent has the flag --public-address: a router or a cloud forwards some ports, or all.
     FORWARDED = "forwarded"
+    # The masters have found that the internet may reach the machine through NAT. No agent reports this.
+    NAT = "nat"
     # None is known. A router may still forward ports.
     NONE = "none"
 
@@ -50,6 +56,17 @@ def site_names(node: core.Node) -> frozenset[str]:
 
 
 def public_address_of(node: core.Node) -> PublicAddress:
+    reported = _reported_address(node)
+    if reported is not PublicAddress.NONE:
+        return reported
+    words = node.metadata.annotations.get(UPLINK_ANNOTATION, "").split()
+    if f"nat={GUEST_NAT}" in words:
+        # It must not serve what is at home, although it has the home's site.
+        return PublicAddress.OWN
+    return PublicAddress.NAT if f"nat={OPEN_NAT}" in words else reported
+
+
+def _reported_address(node: core.Node) -> PublicAddress:
     """Returns what the node's agent has reported, or for an older agent what the Node's addresses show."""
     label = node.metadata.labels.get(PUBLIC_ADDRESS_LABEL)
     if label in tuple(PublicAddress):

@@ -34,7 +34,8 @@ def scope_of_cluster(nodes: Collection[NodePlace]) -> str:
     """Returns the scope of what is created in a cluster with these nodes."""
     if [node.public_address for node in nodes] == [PublicAddress.OWN]:
         return LONE
-    if any(node.is_public for node in nodes):
+    # What the masters have only inferred must not open anything on the nodes that join later.
+    if any(node.is_public and node.public_address is not PublicAddress.NAT for node in nodes):
         return PUBLIC
     return sites_scope({site for node in nodes for site in node.sites})
 

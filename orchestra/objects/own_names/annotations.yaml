@@ -735,12 +735,19 @@ sections:
       means: >-
         The Job controller has deleted the pod, for example because the Job was suspended. The pod counts
         neither as a success nor as a failure.
+    orchestra.dev/proxy-sockets:
+      where: Node
+      by: the agent
+      means: >-
+        The ports of the node's proxy, and the addresses of its machine. No Service leads a stranger there in
+        disguise.
+      see: how-to/exposure.md#services-that-lead-to-the-proxy
     orchestra.dev/uplink:
       where: Node
       by: the masters
       means: >-
         The evidence from which the masters have chosen the node's site: its address, its router's MAC address
-        and its public address.
+        and its public address. With `nat`, the internet may reach the node through NAT.
       see: how-to/sites.md#correct-a-nodes-site
     orchestra.dev/wakes:
       where: EndpointSlice

@@ -57,7 +57,7 @@ def test_a_vm_behind_nat_opens_nothing_by_joining(tmp_path: Path, knows_its_addr
         assert not listing.public_hosts("vm") | listing.public_ports("vm")
 
         warnings = applications.apply(cluster, applications.route("late", "late.example.org"))
-        if knows_its_address:
-            assert "ingress/late is public" in warnings
+        assert "ingress/late is public" in warnings
+        assert listing.nodes == {"vm": "forwarded" if knows_its_address else "nat", "pi": "none"}
         wait_for_answers(network, {Attempt(STRANGER, public, "TCP", 80, "late.example.org")})
         assert read_listing(cluster).public_hosts("vm") == {"late.example.org"}

@@ -4,12 +4,16 @@ import asyncio
 import os
 import signal
 import tempfile
+from dataclasses import replace
 
+from orchestra.objects.exposure.entrances import ProxyEntrances
+from orchestra.objects.exposure.policy import Policy
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.network.exposure.state import ExposureView
 from orchestra_agent.network.ingress import relay
 from tests.integration.haproxy.ingresses import serve
-from tests.integration.haproxy.rig import PLAIN, Connection, Rig, host, read_message, rule
+from tests.integration.haproxy.rig import PLAIN, SECURE, Connection, Rig, backend, host, read_message, rule
 from tests.unit.control.edge.ingress.translating import global_settings
 from tests.unit.control.edge.leader import ingress, service
 from tests.waiting import until
@@ -20,8 +24,8 @@ FOR = "x-forwarded-for"
 FROM_HTTPS = [(FOR, "203.0.113.7"), ("x-forwarded-proto", "https")]
 
 
-async def connect(rig: Rig, source: str, first_line: str = "") -> Connection:
-    streams = await asyncio.open_connection("127.0.0.1", rig.ports[PLAIN.name], local_addr=(source, 0))
+async def connect(rig: Rig, source: str, first_line: str = "", front: routes.Front = PLAIN) -> Connection:
+    streams = await asyncio.open_connection("127.0.0.1", rig.ports[front.name], local_addr=(source, 0))
     connection = Connection(*streams)
     rig.close_later(connection)
     connection.writer.write(first_line.encode())
@@ -166,3 +170,47 @@ async def test_the_relay_of_a_rootless_node_reads_the_proxy_protocol(rig: Rig, t
         finally:
             os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
+
+
+async def test_a_route_that_leads_back_to_the_proxy_opens_no_private_name(rig):
+    await rig.services("files", "blog")
+    port = rig.ports[PLAIN.name]
+    rig.set_endpoints("again", ("127.0.0.1", port))
+    options = routes.ProxyOptions(proxy_protocol=True, trusted_proxies=[f"{PROXY}/32"])
+    fronts = {
+        PLAIN.name: routes.Front(name=PLAIN.name, port=80, options=options),
+        SECURE.name: routes.Front(name=SECURE.name, port=443, tcp=True, options=options),
+    }
+
+    def relayed(name, to):
+        return host(name, rule("", "again", filters=routes.Filters(host=to)))
+
+    hosts = [
+        host("files.lan", rule("", "files")),
+        host("blog.org", rule("", "blog")),
+        relayed("to-files.org", "files.lan"),
+        relayed("twice.org", "to-files.org"),
+        relayed("to-blog.org", "blog.org"),
+        host(
+            "", stream=routes.Stream(source="TCPRoute/default/r", backends=[backend("again")]), front=SECURE
+        ),
+    ]
+    view = ExposureView(Policy("public"), entrances=ProxyEntrances.of_nodes([[str(port)]], ()))
+    listeners = {name: replace(each, front=fronts[name]) for name, each in rig.wanted.listeners.items()}
+    assert await rig.apply(*hosts, listeners=listeners, exposure=view) == {}
+
+    async def answers(name, front=PLAIN):
+        """Returns who answers a private client, and who a stranger. 0 stands for a closed connection."""
+        found = []
+        for client in ("192.168.1.5", "203.0.113.7"):
+            connection = await connect(rig, PROXY, f"PROXY TCP4 {client} 127.0.0.1 1 80\r\n", front)
+            try:
+                found.append((await connection.ask(name)).served_by)
+            except (ConnectionError, asyncio.IncompleteReadError):
+                found.append(0)
+        return found
+
+    for name in ("files.lan", "to-files.org", "twice.org"):
+        assert await answers(name) == ["files", 404]
+    assert await answers("to-blog.org") == ["blog", "blog"]
+    assert await answers("files.lan", SECURE) == ["files", 0]

@@ -111,9 +111,9 @@ async def host(client: int) -> AsyncIterator[Host]:
 def test_a_public_address_of_a_load_balancer_does_not_make_the_machine_public(client: int) -> None:
     with Rtnetlink() as kernel:
         kernel.set_virtual_ip(kernel.link("eth0").ifindex, ip_address("203.0.113.80"), 3600)
-    assert read_machine().public_devices == ()
+    assert read_machine()[0].public_devices == ()
     ip("addr add 203.0.113.5/24 dev eth0")
-    assert read_machine().public_devices == ("eth0",)
+    assert read_machine()[0].public_devices == ("eth0",)
 
 
 async def test_it_corrects_neighbours_answers_them_and_leaves_nothing_open(host: Host) -> None:

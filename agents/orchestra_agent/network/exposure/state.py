@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.entrances import ProxyEntrances
 from orchestra.objects.exposure.nodes import NodePlace
 from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.verdicts import Default, Exposure, ObjectExposure, Verdict, decide
@@ -23,6 +24,9 @@ class ExposureView(NamedTuple):
     place: NodePlace = NodePlace()
     # Whether all nodes share this machine, as under `orchestra up`.
     is_local_cluster: bool = False
+    entrances: ProxyEntrances = ProxyEntrances()
+    # The addresses of this node.
+    own_hosts: frozenset[str] = frozenset()
 
     def is_private(self, exposure: Exposure, default: Default) -> bool:
         return decide(exposure, default, self.place, self.policy) is Verdict.PRIVATE

@@ -14,6 +14,7 @@ from functools import cached_property
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
+from orchestra.objects.exposure.defaults import selects_proxy
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra_agent.network.addressing.layout import NetworkLayout
@@ -176,6 +177,19 @@ def scale_to_zero_backends(
         for backend, target in targets
         if catalog.scales_to_zero(target.service) and _find_tcp_port(catalog, target.service, target.port)
     }
+
+
+def hand_written_backends(
+    catalog: ServiceCatalog, backends: Collection[ServicePort], domain: str
+) -> frozenset[ServicePort]:
+    """Returns the backends whose endpoints need not be the pods of a workload."""
+    services = ((each, catalog.service(resolve_alias(catalog, each, domain).service)) for each in backends)
+    return frozenset(
+        backend
+        for backend, service in services
+        if service is not None
+        and (service.spec.type == "ExternalName" or not service.spec.selector or selects_proxy(service))
+    )
 
 
 def _only_pod(slice_: discovery.EndpointSlice, hostname: str) -> discovery.EndpointSlice:

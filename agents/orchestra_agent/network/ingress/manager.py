@@ -26,7 +26,12 @@ from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
 from orchestra_agent.network.ingress.auth_servers import AuthServerMonitor
 from orchestra_agent.network.ingress.confinement import detect_environment
 from orchestra_agent.network.ingress.contract import LocalPods, NodeContext, SaveRoutes
-from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, scale_to_zero_backends
+from orchestra_agent.network.ingress.endpoints import (
+    EndpointCache,
+    NodeRoutingFacts,
+    hand_written_backends,
+    scale_to_zero_backends,
+)
 from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, RequestCounters
 from orchestra_agent.network.ingress.haproxy.exposure import private_sources
 from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController, ProxyError
@@ -319,6 +324,7 @@ class IngressManager(Actor):
         self._records.close()
         self.monitor.expect({}, routes.AccessLog())
         self._listening.end()
+        self._network.exposure.set_proxy_ports(frozenset())
         self._abort_held_requests()
         # Empty the cache of endpoints.
         self._endpoints.refresh((), self._node_facts)
@@ -363,7 +369,10 @@ class IngressManager(Actor):
         """Chooses the port of each front. `is_bound` means that a proxy listens on the confirmed ports."""
         fronts = self.route_entries.fronts.values()
         address = self._context.node.address
-        return await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
+        chosen = await self._listening.choose(fronts, address, self._registry.pods(), is_bound=is_bound)
+        ports = frozenset(port for addresses in chosen.listening.values() for _, port in addresses)
+        self._network.exposure.set_proxy_ports(ports)
+        return chosen
 
     def _desired_config(self, pod: ProxyPod, assignment: PortAssignment) -> DesiredConfig:
         """Returns the desired configuration of one of the pods."""
@@ -393,6 +402,9 @@ class IngressManager(Actor):
                 dict(route_entries.hosts),
                 dict(route_entries.certificates),
                 self._endpoints.refresh(route_entries.backends, self._node_facts),
+                hand_written=hand_written_backends(
+                    network.catalog, route_entries.backends, node_facts.domain
+                ),
                 # The proxy connects to pods from these addresses, so that NetworkPolicies can recognize it.
                 sources=tuple(str(family.proxy_address) for family in families),
                 cluster_ranges=self._node_facts.cluster_ranges,

@@ -47,10 +47,22 @@ class ServicePrivacy:
 
     def _may_reach_proxy_in_disguise(self, *, keeps_address: bool) -> bool:
         """Whether the proxy would see an address of the node in place of a stranger's, and trust it."""
-        if keeps_address or not defaults.leads_to_proxy(self._service):
+        service = self._service
+        if keeps_address or not (
+            defaults.leads_to_proxy(service) or self._view.entrances.are_behind(service, self._slices)
+        ):
             return False
         # Not even the owner's choice opens it, but an upgraded cluster keeps what it has served.
         return self._view.is_private(self._exposure._replace(choice=""), Default.NEVER)
+
+    def _keeps_address(self, for_outside: NatTarget | None) -> bool:
+        """Whether no proxy but the node's own gets outside clients. An endpoint's nodeName may be wrong."""
+        is_pod = bool(self._service.spec.selector)
+        return for_outside is not None and not any(
+            each.host not in self._view.own_hosts
+            and self._view.entrances.includes(each.host, each.port, is_pod=is_pod)
+            for each in for_outside.endpoints
+        )
 
     def has_private_sockets(self, *, is_published: bool) -> bool:
         """Whether the published ports, or else the node ports, are private in the userspace proxy."""
@@ -73,7 +85,7 @@ class ServicePrivacy:
                 is_private = self._has_private_ports(is_published=frontend in published)
             else:
                 is_private = self._is_private(defaults.of_address(str(frontend.ip), self._view.place))
-            keeps_address = frontend._replace(from_outside=True) in targets
+            keeps_address = self._keeps_address(targets.get(frontend._replace(from_outside=True)))
             if is_private or self._may_reach_proxy_in_disguise(keeps_address=keeps_address):
                 result[frontend] = target._replace(is_private=True)
         return result

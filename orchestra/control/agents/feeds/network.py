@@ -12,6 +12,7 @@ from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.exposure import policy
+from orchestra.objects.exposure.entrances import proxy_socket_words
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.kinds import CONFIG_MAP, NODE, SERVICE_CIDR
 from orchestra.objects.network.dns_service import DNS_CONFIG_MAPS
@@ -78,11 +79,13 @@ def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.Ord
         has_host_namespace=has_host_namespace(node),
         site=site,
         is_excluded_from_load_balancers=_EXCLUDED_LABEL in labels,
+        proxy_sockets=proxy_socket_words(node),
     )
     place = place_of(node, is_alone=False)
     if place.sites != {site or DEFAULT_SITE}:
         network.site_names.extend(sorted(place.sites))
     network.joined_seconds = place.joined_seconds
+    network.public_address = place.public_address if place.is_public else ""
     for each in node.status.addresses:
         if each.type == "ExternalIP" and not is_public(each.address):
             network.own_address = each.address

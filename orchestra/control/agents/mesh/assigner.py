@@ -7,6 +7,7 @@ its own, and no agent learns of a node before that node has its site.
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from itertools import chain, repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -15,12 +16,13 @@ from orchestra.base.errors import NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.delivery.rounds import Rounds
-from orchestra.control.agents.mesh import placement
+from orchestra.control.agents.mesh import open_nat, placement
 from orchestra.control.agents.mesh.placement import Location
 from orchestra.control.agents.mesh.topology import Topology
 from orchestra.control.agents.nodes.registration import WriteSite, no_site
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.objects.exposure.nodes import GUEST_NAT, OPEN_NAT
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import KUBERNETES
@@ -38,6 +40,9 @@ log = get_logger("agents")
 
 # A node's public address is stored at most this often, because it may alternate between two providers.
 PUBLIC_ADDRESS_SECONDS: Final = 60
+# The pauses between the tries to reach an agent through its NAT.
+_FIRST_NAT_PAUSES_SECONDS: Final = (2, 60)
+_NAT_PAUSE_SECONDS: Final = 600
 _TOO_OLD: Final = (
     "this cluster encrypts the traffic between its nodes, which an agent before version 0.6.0 cannot do: "
     "upgrade the agent"
@@ -166,7 +171,9 @@ class SiteAssigner(Topology):
             session.arrival = session.arrival._replace(source="127.0.0.1")
         session.is_on_leader = bool(self.boot_id) and register.node_info.bootID == self.boot_id
         label = register.labels.get(sites.SITE_LABEL, "")
-        location = self._locate(session, register.uplink, await self.masters())
+        masters = await self.masters()
+        await self._examine_nat(session, register, masters)
+        location = self._locate(session, register.uplink, masters)
         node = self.nodes.get("", name)
         site = label or _site_after(node, location)
         other_sites = len(self.index.sizes) - (site in self.index.sizes)
@@ -186,6 +193,38 @@ class SiteAssigner(Topology):
         self._changed()
         return partial(self._write_site, location=location, own_label=label)
 
+    async def _examine_nat(self, session: AgentSession, register: agent.Register, masters: set[str]) -> None:
+        """Sets `has_open_nat`, for a new node before it gets a pod. A firewall may also be opened later."""
+        seen = self._observe(session, register.uplink, masters)
+        address = open_nat.address_to_try(seen, session.arrival)
+        node = self.nodes.get("", session.node)
+        is_known = seen.nat or (node is not None and placement.location_of(node).nat)
+        if is_known or not (address and 0 < register.kubelet_port < 1 << 16):
+            return
+        # A node that is the router of others would answer in their place.
+        if any(each.interface.startswith(f"{address}/") for _, each in self.index.machines.values()):
+            return
+        is_open = partial(open_nat.accepts_connection, address, register.kubelet_port)
+
+        async def keep_trying() -> None:
+            for seconds in chain(_FIRST_NAT_PAUSES_SECONDS, repeat(_NAT_PAUSE_SECONDS)):
+                await asyncio.sleep(seconds)
+                if await is_open():
+                    session.has_open_nat = True
+                    self._update_later(session, 0)
+                    return
+
+        session.has_open_nat = node is None and await is_open()
+        if not session.has_open_nat:
+            session.tasks.start("nat", keep_trying)
+
+    def _observe(self, session: AgentSession, uplink: agent.Uplink, masters: set[str]) -> Location:
+        mesh_cidr = None if self.mesh is None else self.mesh.cidr
+        seen = placement.observe(
+            uplink, session.arrival, masters, mesh_cidr, is_on_leader=session.is_on_leader
+        )
+        return seen._replace(nat=OPEN_NAT) if session.has_open_nat else seen
+
     def _write_site(self, node: core.Node, location: Location, own_label: str) -> bool:
         """Writes the site into a Node. `own_label` is the site from the agent's flag --labels, or ""."""
         # Several values of the label delay evictions and change where Services send connections. An upgraded
@@ -202,8 +241,7 @@ class SiteAssigner(Topology):
         name = session.node
         mesh = self.mesh
         arrival = session.arrival
-        mesh_cidr = None if mesh is None else mesh.cidr
-        seen = placement.observe(uplink, arrival, masters, mesh_cidr, is_on_leader=session.is_on_leader)
+        seen = self._observe(session, uplink, masters)
         node = self.nodes.get("", name)
         before = Location() if node is None else placement.location_of(node)
         if not before.site and mesh is not None:
@@ -215,7 +253,9 @@ class SiteAssigner(Topology):
             # An older master has relayed the session. Its cluster has no NAT, or it would not have worked.
             seen = seen._replace(masters=placement.PRIVATE_MASTERS)
         gateway_site = "" if mesh is None else mesh.site_at(arrival.source, other_than=name)
-        return self.choose(name, seen, arrival, gateway_site, before.site)
+        chosen = self.choose(name, seen, arrival, gateway_site, before.site)
+        is_guest = node is None and uplink.is_in_cloud and self.index.is_home(chosen.site)
+        return chosen._replace(nat=GUEST_NAT) if is_guest else chosen
 
     def choose(
         self, name: str, seen: Location, arrival: Arrival, gateway_site: str = "", former_site: str = ""
@@ -248,6 +288,7 @@ class SiteAssigner(Topology):
         session.uplink.CopyFrom(uplink)
         if placement.is_outdated(session.arrival, before.interface, uplink.interface):
             is_in_mesh = self.mesh is not None and self.mesh.site_at(session.arrival.source, other_than="")
+            session.has_open_nat = False
             if not is_in_mesh:
                 session.arrival = Arrival()
         if before.has_full_tunnel and not uplink.has_full_tunnel:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.linux.ip import Ip, IpNetwork
+from orchestra.objects.exposure.nodes import OPEN_NAT
 from orchestra.objects.names import label_value
 from orchestra.objects.network.sites import (
     DEFAULT_SITE,
@@ -49,6 +50,8 @@ class Location(NamedTuple):
     endpoint: str = ""
     # Set if the machine shares a site with a master: that master's public address, or PRIVATE_MASTERS.
     masters: str = ""
+    # OPEN_NAT or GUEST_NAT, which holds until the machine moves.
+    nat: str = ""
 
     def encode(self) -> str:
         """Returns the value of the annotation, such as "site=home interface=192.168.1.10/24"."""
@@ -142,6 +145,7 @@ def observe(
         interface=_valid_interface(uplink.interface),
         router=uplink.router_mac.hex() if len(uplink.router_mac) == _MAC_BYTES else "",
         endpoint=valid_endpoint(uplink.public_address),
+        nat=OPEN_NAT if uplink.is_in_cloud else "",
     )
     source = _ip(arrival.source)
     # The gRPC engine grpcio does not know the destination.
@@ -265,6 +269,7 @@ def updated(before: Location, now: Location) -> Location:
         public=now.public or before.public,
         endpoint=now.endpoint,
         masters=before.masters or now.masters,
+        nat=before.nat or now.nat,
     )
 
 
@@ -322,6 +327,11 @@ class SiteIndex:
         if seen.masters == PRIVATE_MASTERS:
             return DEFAULT_SITE
         return next(each for each in _site_names(name) if each not in self.sizes and each != former_site)
+
+    def is_home(self, site: str) -> bool:
+        """Whether a site has machines, and the internet is not known to reach any of them through NAT."""
+        locations = (location for name, location in self.machines.values() if name == site)
+        return site in self.sizes and not any(each.nat == OPEN_NAT for each in locations)
 
     def _largest_first(self, key: Hashable) -> list[tuple[str, str]]:
         group = self._groups.get(key, Counter())

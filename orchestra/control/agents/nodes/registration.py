@@ -13,6 +13,7 @@ from typing import Final
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
+from orchestra.objects.exposure.entrances import PROXY_SOCKET_WORDS_MAX, PROXY_SOCKETS
 from orchestra.objects.kinds import LEASE, NODE
 from orchestra.objects.names import (
     DEVICE_RESOURCES,
@@ -128,13 +129,15 @@ def _update_resources_annotation(node: core.Node, register: agent.Register) -> b
     before = annotations.pop(ANNOTATION_RESOURCES, "")
     if declared:
         annotations[ANNOTATION_RESOURCES] = declared
-    return update_devices_annotation(node, register) or before != declared
+    return update_reported_annotations(node, register) or before != declared
 
 
-def update_devices_annotation(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
-    """Records the resources of device plugins, and the CDI devices. Returns whether either has changed."""
+def update_reported_annotations(node: core.Node, report: agent.Register | agent.NodeReport) -> bool:
+    """Records device plugins' resources, CDI devices and the proxy's sockets. Returns whether any changed."""
     cdi_devices = [name for name in report.cdi_devices[:CDI_DEVICES_MAX] if re.fullmatch(CDI_NAME, name)]
     has_changed = _set_names(node, CDI_DEVICES, cdi_devices)
+    if report.HasField("proxy_sockets"):
+        has_changed |= _set_names(node, PROXY_SOCKETS, report.proxy_sockets.words[:PROXY_SOCKET_WORDS_MAX])
     if report.device_capacity or isinstance(report, agent.Register):
         has_changed |= _set_names(node, DEVICE_RESOURCES, filter(is_extended, report.device_capacity))
     return has_changed

@@ -6,7 +6,7 @@ from functools import partial
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
-from orchestra.control.agents.nodes.registration import update_devices_annotation, update_report
+from orchestra.control.agents.nodes.registration import update_report, update_reported_annotations
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.objects import ObjectStore
@@ -39,7 +39,7 @@ class NodeStatusWriter:
             self._wake.clear()
             merge_into_status = partial(update_report, report=self._newest)
             try:
-                annotate = partial(update_devices_annotation, report=self._newest)
+                annotate = partial(update_reported_annotations, report=self._newest)
                 await self._objects.mutate(NODE, "", self._node, annotate)
                 await self._objects.mutate(NODE, "", self._node, merge_into_status, subresource="status")
             except NotFound:

@@ -15,6 +15,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
 from orchestra.objects.components import component_of
 from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.entrances import ProxyEntrances, Socket, proxy_socket_words, relaying_sockets
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import Kind
@@ -132,16 +133,27 @@ class _Survey:
         slices = self._informers.of(kinds.ENDPOINT_SLICE)
         slices.add_index(BY_SERVICE, service_of)
         services = sorted(self._informers.of(kinds.SERVICE).list(), key=ObjectName.of)
+        entrances = self._entrances(services)
         async for service in iterate_time_sliced(services):
             if defaults.keys_of_service(service):
                 own = slices.by_index(BY_SERVICE, f"{service.metadata.namespace}/{service.metadata.name}")
-                for opening in service_openings(service, own, self.nodes):
+                for opening in service_openings(service, own, self.nodes, entrances):
                     yield opening
         async for owner, pods in iterate_time_sliced(sorted((await self._pods_with_host_ports()).items())):
             for opening in host_port_openings(owner, pods, self.nodes):
                 yield opening
         for opening in (*own_openings(self._listeners(services), self.nodes), *self._networks()):
             yield opening
+
+    def _entrances(self, services: Iterable[core.Service]) -> ProxyEntrances:
+        nodes = (
+            (*(each.address for each in node.status.addresses), *proxy_socket_words(node))
+            for node in self._node_objects
+        )
+        found = ProxyEntrances.of_nodes(
+            nodes, service_networks(self._informers.of(kinds.SERVICE_CIDR).list())
+        )
+        return found._replace(relaying=frozenset[Socket]().union(*map(relaying_sockets, services)))
 
     def _front_ports(self) -> dict[str, dict[str, int]]:
         assert self._edge is not None

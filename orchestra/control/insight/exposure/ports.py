@@ -10,6 +10,7 @@ from typing import Final
 from orchestra.control.insight.exposure.reach import Nodes, Reach
 from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.entrances import ProxyEntrances
 from orchestra.objects.exposure.verdicts import Default, Exposure, ObjectExposure
 from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.objects.pods.static_pods import mirrored_hash
@@ -36,15 +37,24 @@ def _by_protocol(ports: Iterable[tuple[str, int]]) -> dict[str, list[int]]:
 
 
 def service_openings(
-    service: core.Service, slices: Collection[discovery.EndpointSlice], nodes: Nodes
+    service: core.Service,
+    slices: Collection[discovery.EndpointSlice],
+    nodes: Nodes,
+    entrances: ProxyEntrances,
 ) -> Iterator[pb.Opening]:
     """Yields a Service's openings outside the range of cluster IPs."""
     spec = service.spec
     exposure = ObjectExposure(service.metadata.annotations).of()
     is_proxy = defaults.leads_to_proxy(service)
+    hides_clients = False
+    if not is_proxy and entrances.are_behind(service, slices):
+        is_proxy = True
+        hides_clients = spec.externalTrafficPolicy != "Local"
     pod_nodes = {endpoint.nodeName for each in slices for endpoint in each.endpoints}
 
     def openings(reach: Reach, address: str, ports: Iterable[tuple[str, int]]) -> Iterator[pb.Opening]:
+        if hides_clients:
+            reach = Reach(nodes).add(nodes.all, Exposure(scope=exposure.scope), Default.NEVER)
         for protocol, numbers in _by_protocol(ports).items():
             opening = pb.Opening(type=pb.Opening.PORT, address=address, protocol=protocol, ports=numbers)
             opening.sign_in = BY_HOST_NAME if is_proxy and protocol == "TCP" else ""

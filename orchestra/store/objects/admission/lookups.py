@@ -7,9 +7,10 @@ and retries. So admission nearly never reads the store, and yet no master acts o
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
-from orchestra.objects.kinds import Kind, ObjectT
+from orchestra.objects.kinds import NODE, Kind, ObjectT
+from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
 from orchestra.store.objects.admission.contract import Plugin
@@ -25,6 +26,11 @@ CACHE_SECONDS: Final = 600.0
 # If `get_all` finds more objects than this, it neither caches them nor makes them a precondition. Each object
 # would need a comparison, and a transaction may have only 128.
 _COMPARED_MAX: Final = 16
+# With more nodes than this, a `NodeSummary` is reused for some seconds.
+_FEW_NODES: Final = 32
+_NODES_REUSE_SECONDS: Final = 10.0
+
+T = TypeVar("T")
 
 
 class LookupRequest(Protocol):
@@ -153,6 +159,25 @@ class LookupCache:
     def _drop(self, key: bytes) -> None:
         if (entry := self._entries.pop(key, None)) is not None:
             self._bytes -= entry.size
+
+
+class NodeSummary(Generic[T]):
+    """What a plugin derives from all Nodes. A large cluster's is reused, to bound a write's cost."""
+
+    def __init__(self, lookups: LookupCache, summarize: Callable[[Sequence[core.Node]], T]) -> None:
+        self._lookups = lookups
+        self._summarize = summarize
+        # The result of the last `read`.
+        self.latest = summarize(())
+        self._expires_at = 0.0
+
+    async def read(self) -> T:
+        now = asyncio.get_running_loop().time()
+        if now >= self._expires_at:
+            nodes = await self._lookups.list_uncached(NODE)
+            self.latest = self._summarize(nodes)
+            self._expires_at = now + _NODES_REUSE_SECONDS if len(nodes) > _FEW_NODES else 0.0
+        return self.latest
 
 
 class LookupPlugin(Plugin[ObjectT]):

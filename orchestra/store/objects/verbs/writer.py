@@ -39,6 +39,7 @@ from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimi
 from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
 from orchestra.store.objects.admission.plugins.own_names import OwnNames
+from orchestra.store.objects.admission.plugins.protections import EnforceableProtections
 from orchestra.store.objects.admission.reviewing import ReviewDispatcher
 from orchestra.store.objects.allocators.cluster_ips import ClusterIpAllocator
 from orchestra.store.objects.allocators.node_ports import NodePortAllocator
@@ -121,6 +122,7 @@ class Writer:
                 *built_in,
                 # Its warning depends on the node ports that were just allocated.
                 ExposureScopes(self._lookups, store),
+                EnforceableProtections(self._lookups),
                 ClusterLimits(store, decoder),
                 BundledKindTakeover(store, crd_cache.bundled_kind),
                 *plugins,

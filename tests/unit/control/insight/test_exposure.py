@@ -241,3 +241,19 @@ def test_the_sign_in_of_a_host_covers_all_its_rules(accesses, expected):
     rules = [routes.Rule(backends=[{"service": "web"}], access=each) for each in accesses]
     redirect = routes.Rule(redirect={"status": 308})
     assert sign_in_of([HostPart([rank_rule(each) for each in (*rules, redirect)])]) == expected
+
+
+async def test_a_service_whose_endpoint_is_a_proxy_is_listed_as_private():
+    async with home() as cluster:
+        await cluster.join("vm", VM, "own")
+        for name, address in (("to-proxy", PI), ("to-nas", "192.168.1.50")):
+            metadata = {"name": name, "namespace": "default", "labels": {"kubernetes.io/service-name": name}}
+            endpoints = discovery.EndpointSlice(
+                metadata=metadata,
+                addressType="IPv4",
+                ports=[{"port": 80}],
+                endpoints=[{"addresses": [address]}],
+            )
+            await cluster.leader.create(service(name, type="NodePort"), endpoints)
+        reaches = await cluster.reaches()
+        assert (reaches["service/to-proxy"][0], reaches["service/to-nas"][0]) == ("PRIVATE", "INTERNET")

@@ -124,8 +124,8 @@ def test_a_joining_node_never_widens_what_existed(seed):
         scopes[policy.scope_to_record(nodes)] = any(node.is_public for node in nodes)
         address = chance.choice((PublicAddress.NONE, *PublicAddress))
         joining = NodePlace(frozenset([f"site{number}"]), address)
-        if address is not PublicAddress.FORWARDED and chance.random() < 0.5:
-            # A VM can be at the old site too.
+        if address in (PublicAddress.NONE, PublicAddress.OWN) and chance.random() < 0.5:
+            # A VM can be at the old site too. One behind NAT then counts as OWN.
             joining = joining._replace(sites=PI.sites)
         if joining.is_public:
             joining = joining._replace(joined_seconds=2 + number)

@@ -57,6 +57,8 @@ class DesiredConfig:
     # The endpoints that may get new requests. A Service port without an entry has none. For an ExternalName
     # Service, the address is a DNS name.
     endpoints: Mapping[ServicePort, frozenset[Address]] = field(default_factory=dict)
+    # The backends whose endpoints need not be the pods of a workload, and so may be a proxy.
+    hand_written: frozenset[ServicePort] = field(default=frozenset(), kw_only=True)
     # The node's IP addresses from which HAProxy connects to endpoints, at most one of each IP family.
     sources: tuple[str, ...] = ()
     # The IPv4 ranges of the cluster's pods and Services. The name of an ExternalName Service may not resolve

@@ -34,7 +34,7 @@ from orchestra_agent.network.ingress.haproxy.desired import (
     ServicePort,
 )
 from orchestra_agent.network.ingress.haproxy.endpoint_tables import TableCache, shared_entries, table_name
-from orchestra_agent.network.ingress.haproxy.exposure import private_sources
+from orchestra_agent.network.ingress.haproxy.exposure import private_sources, relay_rules
 from orchestra_agent.network.ingress.haproxy.frontends import vpn
 from orchestra_agent.network.ingress.haproxy.hosts import (
     ALL_NAMES,
@@ -169,6 +169,7 @@ class ProxyPlanner:
         self._hosts: dict[HostKey, tuple[routes.Host, routes.Front, HostPlan]] = {}
         self._pools: dict[str, tuple[object, Pool]] = {}
         self._exposure = ExposureView()
+        self._relay_inputs: tuple[object, ...] = ()
         self._pems: dict[str, Pem] = {}
 
     def plan(self, desired: DesiredConfig, rejected: Mapping[str, str]) -> ProxyPlan:
@@ -195,8 +196,9 @@ class ProxyPlanner:
         self, desired: DesiredConfig, rejected: Mapping[str, str], plan: ProxyPlan
     ) -> dict[str, BackendSpec]:
         earlier, self._hosts = self._hosts, {}
-        if desired.exposure != self._exposure:
-            self._exposure = desired.exposure
+        exposure = ExposureView(desired.exposure.policy, desired.exposure.place)
+        if exposure != self._exposure:
+            self._exposure = exposure
             earlier = {}
         backends: dict[str, BackendSpec] = {}
         # If a request for a.b.com matches none of that host's rules, it normally falls through to *.b.com.
@@ -241,6 +243,10 @@ class ProxyPlanner:
                     plan.scale_to_zero_ports[key] = backend.service
                     plan.entries[RELEASED_MARK + release_key] = release_key
         tables: TableCache = {}
+        relay_inputs = (desired.exposure.entrances, desired.clients, desired.hand_written)
+        if relay_inputs != self._relay_inputs:
+            self._relay_inputs = relay_inputs
+            earlier = {}
         for key, backend in backends.items():
             endpoints = desired.endpoints.get(backend.service, frozenset()) if backend.service else None
             if backend.service and backend.service[0] == OUTSIDE:
@@ -248,7 +254,11 @@ class ProxyPlanner:
             cached = earlier.get(key)
             inputs = (endpoints, desired.sources, release_keys.get(key, ""), desired.cluster_ranges)
             if cached is None or cached[0] != inputs:
-                cached = inputs, _pool(backend, *inputs, tables)
+                pool = _pool(backend, *inputs, tables)
+                cached = (
+                    inputs,
+                    pool._replace(rules=pool.rules + relay_rules(backend, endpoints or (), desired)),
+                )
             self._pools[key] = cached
             pool = plan.pools[key] = cached[1]
             if pool.entries:

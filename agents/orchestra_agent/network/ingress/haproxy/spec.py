@@ -1,5 +1,6 @@
 """`BackendSpec`: a backend section of the proxy's configuration, and what that section needs."""
 
+import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
@@ -161,3 +162,34 @@ def with_backends_renamed(entries: Mapping[str, str], names: Mapping[str, str]) 
         backend, colon, rest = target.partition(":")
         renamed[key] = names[backend] + colon + rest if backend in names else target
     return renamed
+
+
+# A line of HAProxy's configuration has at most 64 words.
+_NETWORKS_PER_LINE: Final = 50
+_IPV4_MAPPED: Final = ipaddress.IPv6Network("::ffff:0:0/96")
+
+
+def address_acl(name: str, address: str, cidrs: Iterable[str]) -> list[str]:
+    """Returns the lines of an ACL that is true if the sample expression `address` is in one of the CIDRs."""
+    networks = [pattern for network in cidrs for pattern in _patterns(network)]
+    starts = range(0, len(networks), _NETWORKS_PER_LINE)
+    lines = [f"acl {name} {address} {' '.join(networks[at : at + _NETWORKS_PER_LINE])}" for at in starts]
+    return lines or [f"acl {name} always_false"]
+
+
+def _patterns(text: str) -> list[str]:
+    """Returns the ACL patterns that match exactly one network. An invalid text has none.
+
+    HAProxy converts an address to the family of each pattern. So 10.0.0.0/8 would match the 6to4 addresses
+    2002:a00::/24, and ::/0 would match all IPv4 addresses. Patterns in IPv6 form avoid both.
+    """
+    try:
+        # The part after "%" would be an IPv6 zone, which may have any characters.
+        network = ipaddress.ip_network(text.replace("%", "?"), strict=False)
+    except ValueError:
+        return []
+    if isinstance(network, ipaddress.IPv4Network):
+        return [f"::ffff:{network.network_address}/{_IPV4_MAPPED.prefixlen + network.prefixlen}"]
+    if network != _IPV4_MAPPED and network.supernet_of(_IPV4_MAPPED):
+        return [str(each) for each in network.address_exclude(_IPV4_MAPPED)]
+    return [str(network)]

@@ -1,7 +1,6 @@
 """The admission plugin that records the scope of each new port and host name. See `objects/exposure`."""
 
-import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from orchestra.objects import kinds
@@ -10,22 +9,29 @@ from orchestra.objects.exposure.memory import OTHER_KEYS, Memory, remembered_sco
 from orchestra.objects.exposure.nodes import NodePlace, place_of
 from orchestra.objects.exposure.policy import Policy, stored_policy
 from orchestra.objects.exposure.scopes import LONE, SCOPE_ANNOTATION, UNRECORDED, ScopeRecord, resolved
-from orchestra.objects.exposure.subjects import WORKLOADS, can_expose, keys_of, pod_spec, workload_owner
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
+from orchestra.objects.generic.exposed import (
+    WORKLOADS,
+    can_expose,
+    has_hosts,
+    has_unknown_ports,
+    keys_of,
+    pod_spec,
+    workload_owner,
+)
+from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.objects.own_names import RESTORER
 from orchestra.objects.pods.static_pods import MIRROR
-from orchestra.pb import core, custom, meta, networking
+from orchestra.pb import core, meta
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Request
-from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
+from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin, NodeSummary
 from orchestra.store.objects.admission.plugins.exposure_memories import ExposureMemories
 from orchestra.store.objects.guarded_store import GuardedStore
 
 # A pod's controller can have a controller, as a ReplicaSet has its Deployment.
 _OWNER_LEVELS: Final = 2
-# With more nodes than this, their list is reused for some seconds, so that a write's cost stays bounded.
-_FEW_NODES: Final = 32
-_NODES_REUSE_SECONDS: Final = 10.0
 
 
 class ExposureScopes(LookupPlugin[ApiObject]):
@@ -40,8 +46,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
     def __init__(self, lookups: LookupCache, store: GuardedStore) -> None:
         super().__init__(lookups)
         self._memories = ExposureMemories(store)
-        self._nodes: dict[str, NodePlace] = {}
-        self._nodes_expire_at = 0.0
+        self._nodes = NodeSummary(lookups, _places_of)
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         return can_expose(kind) and super().wants(kind, operation, subresource)
@@ -53,7 +58,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         keys = keys_of(request.obj)
         old_keys = set() if request.old is None else keys_of(request.old)
         memory = await self._memories.recall(request) if _may_return(request, keys - old_keys) else Memory()
-        if memory.is_private and not metadata.annotations.get(EXPOSURE):
+        if memory.is_private and not (metadata.annotations.get(EXPOSURE) or has_unknown_ports(request.obj)):
             metadata.annotations[EXPOSURE] = PRIVATE
             _warn(request, "is private, as it was before it was deleted", "undo that", "default")
         if not keys and SCOPE_ANNOTATION not in metadata.annotations:
@@ -85,12 +90,12 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         )
         new_keys = keys - old_keys
         if new_keys:
-            await self._read_nodes()
+            await self._nodes.read()
         audience = await self._audience(request) if new_keys or has_claim else None
         if audience is None:
             return stored.updated(old_keys, keys, UNRECORDED)
         default_scope = audience.policy.default_scope
-        is_named_route = _has_hosts(request.obj) and _is_remembered(request)
+        is_named_route = has_hosts(request.obj) and _is_remembered(request)
         others = await self._memories.of_namespace(request.namespace) if new_keys and is_named_route else ()
         limits = {key: remembered_scope(key, memory, others) if key in new_keys else LONE for key in keys}
         record = stored.updated(old_keys, keys, audience.scope).narrowed(limits, default_scope)
@@ -108,6 +113,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         choice = obj.metadata.annotations.get(EXPOSURE, "")
         if choice not in ("", PUBLIC, PRIVATE):
             raise request.forbidden(f'the annotation {EXPOSURE} must be "{PUBLIC}" or "{PRIVATE}"')
+        _refuse_futile_choice(request)
         keys = keys_of(obj)
         if choice or not keys or workload_owner(obj.metadata) is not None:
             return
@@ -153,20 +159,13 @@ class ExposureScopes(LookupPlugin[ApiObject]):
     async def _policy(self, request: Request[ApiObject]) -> Policy | None:
         return stored_policy(await self._lookups.get(request, kinds.SERVICE_CIDR, KUBERNETES))
 
-    async def _read_nodes(self) -> None:
-        now = asyncio.get_running_loop().time()
-        if now >= self._nodes_expire_at:
-            nodes = await self._lookups.list_uncached(kinds.NODE)
-            self._nodes = {node.metadata.name: place_of(node, is_alone=len(nodes) == 1) for node in nodes}
-            self._nodes_expire_at = now + _NODES_REUSE_SECONDS if len(nodes) > _FEW_NODES else 0.0
-
     async def _audience(self, request: Request[ApiObject]) -> notices.Audience | None:
         """Returns None if the cluster has no policy."""
         policy = await self._policy(request)
         if policy is None:
             return None
-        public = {name: node for name, node in self._nodes.items() if node.is_public}
-        return notices.Audience(public, policy, policy.scope_to_record(self._nodes.values()))
+        public = {name: node for name, node in self._nodes.latest.items() if node.is_public}
+        return notices.Audience(public, policy, policy.scope_to_record(self._nodes.latest.values()))
 
     async def _top_workload(self, request: Request[ApiObject]) -> meta.ObjectMeta | None:
         """Returns the metadata of the last workload in a pod's chain of controllers."""
@@ -183,10 +182,32 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         return found
 
 
+def _places_of(nodes: Sequence[core.Node]) -> dict[str, NodePlace]:
+    return {node.metadata.name: place_of(node, is_alone=len(nodes) == 1) for node in nodes}
+
+
 def _warn(request: Request[ApiObject], statement: str, purpose: str, subcommand: str) -> None:
     name = f"{request.kind.kind.lower()}/{request.name}"
     command = f"orchestra exposure {subcommand} -n {request.namespace} {name}"
     request.write_options.warn(f"{name} {statement}. To {purpose}, run `{command}`")
+
+
+def _refuse_futile_choice(request: Request[ApiObject]) -> None:
+    """Refuses `private` where it would close nothing. What is stored stays valid, also in a restore."""
+
+    def is_futile(obj: ApiObject) -> bool:
+        if not has_unknown_ports(obj):
+            return False
+        return any(
+            each.metadata.annotations.get(EXPOSURE) == PRIVATE for each in (obj, template_of(obj) or obj)
+        )
+
+    is_by_user = request.write_options.manager not in ("", RESTORER) and _is_remembered(request)
+    if is_by_user and is_futile(request.obj) and not (request.old is not None and is_futile(request.old)):
+        raise request.forbidden(
+            f"{EXPOSURE}: {PRIVATE} closes only the declared ports of a pod with hostNetwork, and this one "
+            "has none: list them in the containers' `ports`, or remove hostNetwork"
+        )
 
 
 def _record_of(metadata: meta.ObjectMeta) -> ScopeRecord:
@@ -208,19 +229,15 @@ def _may_return(request: Request[ApiObject], new_keys: Collection[str]) -> bool:
     return (is_new or bool(new_keys)) and _is_remembered(request)
 
 
-def _has_hosts(obj: ApiObject) -> bool:
-    return isinstance(obj, networking.Ingress | custom.CustomObject)
-
-
 def _memory_keys(obj: ApiObject) -> set[str]:
     """Returns an object's keys in its memory, where a Service of another type is still the same."""
     keys = keys_of(obj)
-    return keys if _has_hosts(obj) or not keys else {OTHER_KEYS}
+    return keys if has_hosts(obj) or not keys else {OTHER_KEYS}
 
 
 def _notice(obj: ApiObject, new_keys: Collection[str], audience: notices.Audience) -> str:
     if isinstance(obj, core.Service):
         return notices.about_service(obj, audience)
-    if _has_hosts(obj):
+    if has_hosts(obj):
         return notices.about_hosts(new_keys, audience)
     return notices.about_host_ports(pod_spec(obj), audience)

@@ -4,13 +4,14 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 
+from orchestra.objects.exposure.entrances import ProxyEntrances, relaying_sockets
 from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.pods.static_pods import PROXY
 from orchestra.pb import discovery
 from orchestra_agent.network.exposure.state import ExposureState, ExposureView, HostPort
-from orchestra_agent.network.services.frontends import NatFrontend, frontends_of
+from orchestra_agent.network.services.frontends import NatFrontend, Rank, frontends_of
 from orchestra_agent.network.services.privacy import ServicePrivacy, socket_frontends
 from tests.unit.agents.network.samples import LAYOUT
 from tests.unit.objects.exposure.places import HOME, NEW, UPGRADED, VM, load_balancer, published
@@ -62,6 +63,69 @@ def test_a_stranger_never_reaches_the_proxy_with_the_address_of_a_node():
     assert private(made, choice="public", node="n2") == {"192.168.7.1:30080"}
     assert ServicePrivacy(made, slices("n1"), ON_VM, "n1").has_private_sockets(is_published=False)
     assert private(made, scope="-", node="n2", view=ExposureView(UPGRADED, VM)) == set()
+
+
+def beside_proxies():
+    """The view of this node, with a second node that has several addresses and a proxy at 8080."""
+    front = published()
+    front.spec.selector["app.kubernetes.io/name"] = PROXY
+    front.spec.ports[0].port = 8000
+    front.spec.externalIPs.append("192.168.7.240")
+    nodes = [("192.168.7.1", "8080"), ("192.168.7.2", "10.0.0.2", "10.244.2.1", "8080"), ("192.168.7.3",)]
+    entrances = ProxyEntrances.of_nodes(nodes, [ip_network("10.96.0.0/16")])
+    entrances = entrances._replace(relaying=relaying_sockets(front))
+    return ON_VM._replace(entrances=entrances, own_hosts=frozenset(["192.168.7.1"]))
+
+
+@pytest.mark.parametrize(
+    ("address", "port", "has_selector", "is_closed"),
+    [
+        ("192.168.7.2", 8080, False, True),
+        ("192.168.7.2", 8080, True, True),
+        ("10.0.0.2", 8080, False, True),
+        ("10.244.2.1", 8080, False, True),
+        ("::ffff:10.0.0.2", 8080, False, True),
+        ("127.0.0.1", 8080, False, True),
+        ("pi.lan", 8080, False, True),
+        # A node that has not reported, a node port, a published port, an external IP and a cluster IP.
+        ("192.168.7.3", 443, False, True),
+        ("192.168.7.3", 30001, False, True),
+        ("192.168.7.3", 8000, False, True),
+        ("192.168.7.240", 8000, False, True),
+        ("10.96.0.20", 80, False, True),
+        # Another controller with hostNetwork, a node's database, a NAS and a pod.
+        ("192.168.7.3", 80, True, False),
+        ("192.168.7.2", 5432, False, False),
+        ("192.168.7.50", 80, False, False),
+        ("10.244.2.5", 8080, False, False),
+    ],
+)
+def test_no_endpoint_leads_a_stranger_to_a_proxy(address, port, has_selector, is_closed):
+    made = load_balancer("203.0.113.80")
+    made.spec.externalIPs.append("203.0.113.81")
+    made.metadata.annotations[EXPOSURE] = "public"
+    made.spec.selector.clear()
+    made.spec.selector.update({"app": "web"} if has_selector else {})
+    found = slices("n2", address)
+    found[0].ports[0].port = port
+    privacy = ServicePrivacy(made, found, beside_proxies(), LAYOUT.node)
+    at = [NatFrontend(LAYOUT.address, 6, 80)]
+    targets = privacy.marked(frontends_of(made, found, LAYOUT, published=at), at)
+    assert {each.is_private for each in targets.values() if each.rank is not Rank.CLUSTER_IP} == {is_closed}
+    assert privacy.has_private_sockets(is_published=False) == is_closed
+
+
+@pytest.mark.parametrize(("address", "is_closed"), [("192.168.7.1", False), ("192.168.7.2", True)])
+def test_the_policy_local_keeps_a_strangers_address_only_for_the_nodes_own_proxy(address, is_closed):
+    made = service("front", "NodePort", 30080)
+    made.spec.externalTrafficPolicy = "Local"
+    made.metadata.annotations[EXPOSURE] = "public"
+    found = slices(LAYOUT.node, address)
+    privacy = ServicePrivacy(made, found, beside_proxies(), LAYOUT.node)
+    assert (
+        any(it.is_private for it in privacy.marked(frontends_of(made, found, LAYOUT), ()).values())
+        == is_closed
+    )
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@ import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.control.agents.mesh.assigner import PUBLIC_ADDRESS_SECONDS
+from orchestra.objects.exposure.nodes import public_address_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import ENCRYPTION
 from orchestra.objects.network.sites import MESH_KEY, SITE_LABEL, UPLINK_ANNOTATION
@@ -279,3 +280,18 @@ async def test_the_exit_of_a_full_tunnel_is_no_public_address_even_after_the_tun
         pi2.report()
         await settle()
         assert vm.members["pi2"].endpoints == [f"{HOME}:7072"]
+
+
+async def test_a_clouds_vm_that_joins_a_home_through_a_vpn_is_no_part_of_the_home():
+    async with cluster_of_sites(LAN_MASTER) as cluster:
+        machines = [
+            cluster.machine("pi", "192.168.1.3/24", "home"),
+            cluster.machine("guest", "10.8.0.2/24", "vpn"),
+            cluster.machine("edge", "172.31.0.5/20", "cloud", source=VM),
+            cluster.machine("edge2", "172.31.0.6/20", "cloud", source=VM),
+        ]
+        for machine in machines:
+            machine.uplink.is_in_cloud = machine.name != "pi"
+            await cluster.connect(machine)
+        nodes = [await cluster.objects.get(NODE, "", each.name) for each in machines]
+        assert [public_address_of(each) for each in nodes] == ["none", "own", "nat", "nat"]

@@ -5,6 +5,7 @@ import pytest
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.master.backups.namespace_plan import Target, plan_namespace
 from orchestra.objects import kinds
+from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.memory import Memory, remembered_scope
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
@@ -13,7 +14,8 @@ from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.network.sites import SITE_LABEL
+from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION
+from orchestra.objects.own_names import RESTORER
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore
@@ -158,6 +160,76 @@ async def test_the_policy_is_checked_and_keeps_its_default_scope(home):
     mistaken.metadata.annotations[policy.ROUTED_NETWORKS] = "lan"
     with pytest.raises(Invalid, match='"lan" is not an IP address or a network'):
         await home.update(mistaken)
+
+
+async def test_private_is_refused_where_it_closes_nothing(home):
+    def made(name):
+        obj = sample(kinds.DAEMON_SET, name)
+        obj.spec.template.spec.hostNetwork = True
+        return annotated(obj, {EXPOSURE: "private"})
+
+    by_user = WriteOptions("kubectl")
+    with pytest.raises(Forbidden, match="closes only the declared ports"):
+        await home.create(made("bare"), write_options=by_user)
+    declared = made("declared")
+    declared.spec.template.spec.containers[0].ports.add(containerPort=80)
+    await home.create(declared, write_options=by_user)
+    await home.create(made("old"), write_options=WriteOptions(RESTORER))
+    await home.update(annotated(made("old"), {"a": "b"}), write_options=by_user)
+
+
+async def test_a_vm_behind_nat_gets_a_warning_and_opens_nothing_on_later_nodes(home):
+    edge = node("edge", **{SITE_LABEL: "edge", PUBLIC_ADDRESS_LABEL: "none"})
+    await home.create(annotated(edge, {UPLINK_ANNOTATION: "site=edge nat=open"}))
+    scope, [said] = await written(home.create, service("web", "NodePort"))
+    assert scope == "sites:default,edge"
+    assert "can reach its node port at the node edge" in said
+
+
+# -- a half-upgraded cluster -----------------------------------------------------------------------
+
+
+def without_selector(made):
+    made.spec.selector.clear()
+    return made
+
+
+def with_handler(handler):
+    made = sample(kinds.RUNTIME_CLASS, "web")
+    made.handler = handler
+    return made
+
+
+@pytest.mark.parametrize(
+    ("make", "refused_for", "accepted_for"),
+    [
+        (lambda: sample(kinds.NETWORK_POLICY, "web"), "0.6.0", "0.7.0.dev0"),
+        (lambda: annotated(ingress("web", "a.org/ web"), {SIGN_IN: "any"}), "0.4.0", "0.7.0"),
+        (lambda: annotated(service("web", "NodePort"), {EXPOSURE: "private"}), "0.6.0", "0.7.0"),
+        (lambda: ingress("web", "wiki.home.arpa/ web"), "0.7.0", "0.8.0.dev0"),
+        (lambda: without_selector(service("web", "NodePort")), "0.7.0", "0.10.0"),
+        (lambda: with_handler("edera"), "0.7.0", "0.8.0"),
+    ],
+)
+async def test_a_protection_waits_for_the_nodes_that_would_ignore_it(home, make, refused_for, accepted_for):
+    async def run(version):
+        def change(live):
+            live.status.nodeInfo.kubeletVersion = f"v1.37.2+orchestra.{version}"
+
+        await home.mutate(kinds.NODE, "", "vm", change, subresource="status")
+
+    by_user = WriteOptions("kubectl")
+    await home.delete(kinds.NODE, "", "pi")
+    await join_vm(home)
+    await run(refused_for)
+    with pytest.raises(Forbidden, match=r"is not enforced on vm, .* run `orchestra fleet upgrade`"):
+        await home.create(make(), write_options=by_user)
+    await home.create(ingress("plain", "plain.org/ web"), write_options=by_user)
+    await run(accepted_for)
+    await home.create(make(), write_options=by_user)
+    # What has the protection already can still be edited.
+    await run(refused_for)
+    await home.update(annotated(make(), {"a": "b"}), write_options=by_user)
 
 
 # -- what is deleted and comes back ----------------------------------------------------------------

@@ -15,8 +15,6 @@ which are much cheaper, and set no variables (see `templates.origin_assignments`
 A request that is `handed_over` has passed these rules before (see `handover.py`), so its headers are true.
 """
 
-import ipaddress
-from collections.abc import Iterable
 from typing import Final
 
 from orchestra.pb import routes_v1_pb2 as routes
@@ -25,14 +23,12 @@ from orchestra_agent.network.ingress.haproxy.escaping import HEADER_NAME
 from orchestra_agent.network.ingress.haproxy.exposure import PRIVATE_CLIENT
 from orchestra_agent.network.ingress.haproxy.plan import Frontend
 from orchestra_agent.network.ingress.haproxy.policies.transport import SCHEME_HEADERS
+from orchestra_agent.network.ingress.haproxy.spec import address_acl
 from orchestra_agent.network.ingress.haproxy.subrequests import LOCAL_BIND
 from orchestra_agent.network.ingress.haproxy.templates import ADD_REQUEST_ID
 
 # How many trusted proxies may follow each other. HAProxy can look at most 10 values back in a header.
 _PROXIES_MAX: Final = 8
-# A line of HAProxy's configuration has at most 64 words.
-_NETWORKS_PER_LINE: Final = 50
-_IPV4_MAPPED: Final = ipaddress.IPv6Network("::ffff:0:0/96")
 # Matches the names of the headers with which a request needs `forwarded_rules`.
 FORWARDED_NAMES: Final = "x-(?:(?:original-)?forwarded-[a-z]++|real-ip|scheme)"
 # How many received lines of a header are joined. Some proxies add a line of their own to X-Forwarded-For.
@@ -218,29 +214,3 @@ def _client_address_rules(header: str, options: routes.ProxyOptions) -> list[str
 def private_client_acl(frontend: Frontend) -> list[str]:
     """Returns the lines of the ACL for the clients that may use private routes."""
     return address_acl(PRIVATE_CLIENT, "src", frontend.private_clients.split())
-
-
-def address_acl(name: str, address: str, cidrs: Iterable[str]) -> list[str]:
-    """Returns the lines of an ACL that is true if the sample expression `address` is in one of the CIDRs."""
-    networks = [pattern for network in cidrs for pattern in _patterns(network)]
-    starts = range(0, len(networks), _NETWORKS_PER_LINE)
-    lines = [f"acl {name} {address} {' '.join(networks[at : at + _NETWORKS_PER_LINE])}" for at in starts]
-    return lines or [f"acl {name} always_false"]
-
-
-def _patterns(text: str) -> list[str]:
-    """Returns the ACL patterns that match exactly one network. An invalid text has none.
-
-    HAProxy converts an address to the family of each pattern. So 10.0.0.0/8 would match the 6to4 addresses
-    2002:a00::/24, and ::/0 would match all IPv4 addresses. Patterns in IPv6 form avoid both.
-    """
-    try:
-        # The part after "%" would be an IPv6 zone, which may have any characters.
-        network = ipaddress.ip_network(text.replace("%", "?"), strict=False)
-    except ValueError:
-        return []
-    if isinstance(network, ipaddress.IPv4Network):
-        return [f"::ffff:{network.network_address}/{_IPV4_MAPPED.prefixlen + network.prefixlen}"]
-    if network != _IPV4_MAPPED and network.supernet_of(_IPV4_MAPPED):
-        return [str(each) for each in network.address_exclude(_IPV4_MAPPED)]
-    return [str(network)]

@@ -28,7 +28,7 @@ from orchestra_agent.network.ingress.haproxy.backends import (
     RELEASED,
     RELEASED_STREAMS,
 )
-from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN
+from orchestra_agent.network.ingress.haproxy.exposure import IS_FORBIDDEN, IS_FORBIDDEN_RELAY
 from orchestra_agent.network.ingress.haproxy.frontends import dispatcher, forwarded, handover, spool, vpn
 from orchestra_agent.network.ingress.haproxy.frontends.request_syntax import (
     classifying_rules,
@@ -123,8 +123,11 @@ def frontend_sections(state: ProxyState, version: Version) -> Iterator[str]:
         slow_path = preparation.slow_path + request_id_assignments(chains)
         yield from _routing(front, frontend, steps[front], slow_path, logging)
         # A subrequest has its client's address, but a public route may have a private auth server.
-        refusal = f"use_backend {NOT_FOUND.key} if {IS_FORBIDDEN} !{{ so_name -m str {LOCAL_BIND} }}"
-        yield section([*forwarded.private_client_acl(frontend), refusal])
+        refusals = (
+            f"use_backend {NOT_FOUND.key} if {condition} !{{ so_name -m str {LOCAL_BIND} }}"
+            for condition in (IS_FORBIDDEN, IS_FORBIDDEN_RELAY)
+        )
+        yield section([*forwarded.private_client_acl(frontend), *refusals])
         yield section(vpn.backend_rules(frontend.vpn_ranges, front))
         if forwarded.is_behind_proxy(options):
             yield section(handover.other_scheme_rules(frontend, state))

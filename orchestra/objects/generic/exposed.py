@@ -1,4 +1,4 @@
-"""The kinds of objects that have an exposure, and the keys of each object (see `scopes.py`)."""
+"""The kinds of objects that have an exposure, and the keys of each object (see `exposure/scopes.py`)."""
 
 from typing import Final
 
@@ -43,6 +43,10 @@ def pod_spec(obj: ApiObject) -> core.PodSpec:
     return template.spec
 
 
+def has_hosts(obj: ApiObject) -> bool:
+    return isinstance(obj, networking.Ingress | custom.CustomObject)
+
+
 def keys_of(obj: ApiObject) -> set[str]:
     if isinstance(obj, core.Service):
         return defaults.keys_of_service(obj)
@@ -57,3 +61,10 @@ def keys_of(obj: ApiObject) -> set[str]:
         names = spec.get("hostnames") if isinstance(spec, dict) else None
         return defaults.keys_of_hosts(map(str, names if isinstance(names, list) else ()))
     return {defaults.HOST_PORTS} if any(defaults.host_ports(pod_spec(obj))) else set()
+
+
+def has_unknown_ports(obj: ApiObject) -> bool:
+    """Whether a pod or a workload uses its node's network, and declares no port."""
+    if isinstance(obj, core.Service) or has_hosts(obj):
+        return False
+    return pod_spec(obj).hostNetwork and not keys_of(obj)
