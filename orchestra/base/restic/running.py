@@ -62,6 +62,8 @@ class Restic:
     check: Callable[[], None] | None = None
     # Gets the output in chunks, in place of the caller of `run`. An exception ends the command.
     on_output: Callable[[bytes], None] | None = None
+    # Is called between fork and exec. restic then has its temporary files in `work_folder`, and uses UTC.
+    confine: Callable[[], None] | None = None
 
     def run(self, arguments: Sequence[str], password: str, stdin: bytes | Iterable[bytes] = b"") -> bytes:
         """Runs a command, and returns its output unless `on_line` has got it.
@@ -146,7 +148,9 @@ class Restic:
         environment["RESTIC_PACK_SIZE"] = "4"
         if self.on_line:
             environment["RESTIC_PROGRESS_FPS"] = "1"
-        if os.access(_MEMORY, os.W_OK) and shutil.disk_usage(_MEMORY).free >= _MEMORY_BYTES_MIN:
+        if self.confine:
+            environment.update(TMPDIR=str(self.work_folder), TZ="UTC")
+        elif os.access(_MEMORY, os.W_OK) and shutil.disk_usage(_MEMORY).free >= _MEMORY_BYTES_MIN:
             environment["TMPDIR"] = _MEMORY
         elif self.work_folder:
             environment["TMPDIR"] = str(self.work_folder)
@@ -161,6 +165,7 @@ class Restic:
             env=environment,
             cwd=self.directory or self.work_folder,
             pass_fds=() if self.lock is None else (self.lock,),
+            preexec_fn=self.confine,  # noqa: PLW1509 - it takes no lock, and a thread cannot enter a user namespace
         )
 
 

@@ -54,7 +54,7 @@ def run_command(
             from orchestra_agent.volumes.copier import restic
 
             result = restic.back_up(root, home / STAGING_FOLDER, frames, DiskBudget(home, thresholds), policy)
-    # restic works with paths, and may have followed a link that has replaced the folder meanwhile.
+    # A link may have replaced the folder meanwhile.
     with _pinned(path):
         result.host_folder.is_file = is_file
     return result

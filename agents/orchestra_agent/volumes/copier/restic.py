@@ -40,6 +40,7 @@ from orchestra_agent.volumes.copier.amending.packs import MasterKey, Packs
 from orchestra_agent.volumes.copier.amending.sizes import restored_bytes
 from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.volumes.copier.amending.staging import Staging
+from orchestra_agent.volumes.copier.confinement import Confinement, Place
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.live.changes import times_show_all_writes, tracking
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
@@ -59,6 +60,7 @@ def back_up(
 ) -> CopyResult:
     """Adds a snapshot whose one entry is `root`, or `policy.only`. Raises: OrchestraError, OSError."""
     task = ResticTask.FromString(stream.receive_bytes())
+    work = work.resolve()
     with (
         tracking(root, policy) as tracker,
         _restic_in(work, _Link(stream, tracker.check_root)) as restic,
@@ -67,8 +69,9 @@ def back_up(
         if budget.remaining()[0] < tracker.file_count() * _CACHE_BYTES_PER_FILE:
             remove_tree(work / _CACHE_FOLDER)
             restic = replace(restic, cache=None)
-        first_pass = _FirstPass(restic, task, tracker.total_bytes())
-        original = first_pass.run(tracker.root / policy.only, policy)
+        source = Place(tracker.root / policy.only, tracker.status_of(policy.only))
+        first_pass = _FirstPass(_confined(restic, work, source), task, tracker.total_bytes())
+        original = first_pass.run(source.path, policy)
         top = b"" if policy.only else os.fsencode(tracker.root.name)
         open_packs = partial(_open_packs, restic, task, work)
         snapshot = AmendedSnapshot(original.body, top, open_packs, Staging(staged.fileno(), budget), tracker)
@@ -88,6 +91,7 @@ def back_up(
 def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[Path]:
     """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`."""
     task = ResticTask.FromString(stream.receive_bytes())
+    work = work.resolve()
     target = work / _RESTORED_FOLDER
 
     def check_room() -> None:
@@ -105,7 +109,8 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
                 needed = restored_bytes(_open_packs(restic, task, work), task.snapshot, has_holes=has_holes)
                 tree.require_bytes(needed, free)
             sparse = ["--sparse"] if has_holes else []
-            restic.run(["restore", "--quiet", *sparse, f"--target={target}", task.snapshot], task.password)
+            confined = _confined(restic, work, _writable_folder(restic, target))
+            confined.run(["restore", "--quiet", *sparse, f"--target={target}", task.snapshot], task.password)
             entries = list(target.iterdir())
             if len(entries) != 1 or entries[0].is_symlink():
                 raise OrchestraError("the restic snapshot does not consist of one folder or file")
@@ -148,8 +153,7 @@ class _FirstPass:
     def run(self, source: Path, policy: CopyPolicy) -> RestRequest:
         """Returns the request that would write the snapshot."""
         task = self._task
-        # restic takes a time only in the machine's time zone.
-        taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
+        taken = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(task.time))
         arguments = ["backup", f"./{source.name}", "--json", f"--host={task.host}", f"--tag={task.tag}"]
         arguments += [f"--time={taken}", *_exclude_flags(source, policy)]
         if not times_show_all_writes(source):
@@ -204,6 +208,20 @@ def _exclude_flags(source: Path, policy: CopyPolicy) -> list[str]:
             escaped = re.sub(r"[\\\[]", r"[\\\g<0>]", "/".join(filter(None, parts)))
             flags.append(f"--exclude={root}/{escaped}")
     return flags
+
+
+def _confined(restic: Restic, work: Path, files: Place) -> Restic:
+    """Returns a restic that sees only these files and its cache."""
+    places = [files, _writable_folder(restic, restic.cache)] if restic.cache else [files]
+    program = Path(restic.program).resolve()
+    return replace(restic, program=str(program), confine=Confinement(program, work, places).enter)
+
+
+def _writable_folder(restic: Restic, path: Path) -> Place:
+    """Creates a folder in the work folder, which `restic.lock` has open."""
+    with contextlib.suppress(FileExistsError):
+        os.mkdir(path.name, 0o700, dir_fd=restic.lock)
+    return Place(path, os.lstat(path.name, dir_fd=restic.lock), is_writable=True)
 
 
 def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:

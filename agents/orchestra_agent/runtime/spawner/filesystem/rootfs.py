@@ -269,7 +269,7 @@ def enter(
 
     With `keeps_node_root`, the node's files stay mounted, and the caller must use `seen_from_node` next.
     """
-    old_root_is_stacked = _pivot(node.mount_point)
+    old_root_is_stacked = pivot(node.mount_point)
     if keeps_node_root and not old_root_is_stacked:
         raise OSError(errno.ENOTSUP, "OCI hooks cannot run on a node whose root is the initial ramdisk")
     if docker is not None:
@@ -324,7 +324,7 @@ def _mount_pod_network_devices(node: NodeRootfs, root: str) -> None:
         mount(staged + path, f"{root}/sys{path}", "", MS_BIND)
 
 
-def _pivot(root: str) -> bool:
+def pivot(root: str) -> bool:
     """Makes a directory the root. Returns whether the caller still has to unmount the old root.
 
     pivot_root(".", ".") leaves the old root mounted on top of the new one.

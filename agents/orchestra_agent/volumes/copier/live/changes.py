@@ -104,6 +104,10 @@ class ChangeTracker:
         folder, _, name = path.rpartition(b"/")
         return name in self._index.get(folder, ())
 
+    def status_of(self, name: str) -> os.stat_result:
+        """Returns the status of an entry of the root, or for "" that of the root."""
+        return os.lstat(name or ".", dir_fd=self._root_fd)
+
     def file_count(self) -> int:
         return sum(map(len, self._index.values()))
 
