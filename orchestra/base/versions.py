@@ -23,7 +23,10 @@ def orchestra_version_of(kubelet_version: str) -> str:
     return kubelet_version.rpartition(_SEPARATOR)[2].removeprefix("v")
 
 
-def release_of(kubelet_version: str) -> Release | None:
-    """Returns the release of a node's agent, or None if the node has no agent or a simulated one."""
+def release_of(kubelet_version: str) -> Release:
+    """Returns the release of a node's agent. A Node with none, or a simulated one, counts as up to date."""
     numbers = re.match(r"([0-9]{1,6})\.([0-9]{1,6})", orchestra_version_of(kubelet_version))
-    return None if numbers is None else (int(numbers[1]), int(numbers[2]))
+    return OWN_RELEASE if numbers is None else (int(numbers[1]), int(numbers[2]))
+
+
+OWN_RELEASE: Final[Release] = release_of(REPORTED_VERSION)

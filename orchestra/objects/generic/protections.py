@@ -8,14 +8,13 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from orchestra.base.versions import Release, release_of
-from orchestra.objects import kinds
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.scopes import LONE, SCOPE_ANNOTATION, ScopeRecord
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, Default
-from orchestra.objects.generic.exposed import can_expose, has_hosts, keys_of
-from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.generic.exposed import has_hosts, keys_of
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.isolation import RUNTIME_HANDLERS
 from orchestra.objects.pods.network import POLICIES_ENFORCED
 from orchestra.pb import core, networking
@@ -81,22 +80,15 @@ PROTECTIONS: Final = (
 )
 
 
-def may_have_protection(kind: Kind) -> bool:
-    return can_expose(kind) or kind in (kinds.NETWORK_POLICY, kinds.RUNTIME_CLASS)
-
-
 def gained_protections(obj: ApiObject, old: ApiObject | None) -> list[Protection]:
     return [
         each for each in PROTECTIONS if each.is_used_by(obj) and (old is None or not each.is_used_by(old))
     ]
 
 
-def ignoring_nodes(nodes: Iterable[core.Node]) -> dict[Protection, list[str]]:
-    """Returns the nodes that would ignore each protection. A Node without an agent runs nothing."""
-    found: dict[Protection, list[str]] = {}
-    for node in nodes:
-        release = release_of(node.status.nodeInfo.kubeletVersion)
-        for each in PROTECTIONS:
-            if release is not None and release < each.since and each.concerns(node):
-                found.setdefault(each, []).append(node.metadata.name)
-    return found
+def ignoring_nodes(protection: Protection, nodes: Iterable[core.Node]) -> list[str]:
+    return [
+        node.metadata.name
+        for node in nodes
+        if release_of(node.status.nodeInfo.kubeletVersion) < protection.since and protection.concerns(node)
+    ]

@@ -1,8 +1,12 @@
 """The admission plugin that refuses a protection which a node of a half-upgraded cluster would ignore."""
 
-from orchestra.objects.findings.finding import abbreviate_names
-from orchestra.objects.generic.protections import gained_protections, ignoring_nodes, may_have_protection
+from collections.abc import Sequence
+
+from orchestra.base.versions import OWN_RELEASE, release_of
+from orchestra.objects import kinds
+from orchestra.objects.generic.exposed import can_expose
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Operation, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupCache, NodeSummary
 
@@ -11,18 +15,26 @@ class EnforceableProtections(Plugin[ApiObject]):
     operations = (CREATE, UPDATE)
 
     def __init__(self, lookups: LookupCache) -> None:
-        self._ignoring = NodeSummary(lookups, ignoring_nodes)
+        self._older_nodes = NodeSummary(lookups, _older)
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
-        return may_have_protection(kind) and super().wants(kind, operation, subresource)
+        may_protect = can_expose(kind) or kind in (kinds.NETWORK_POLICY, kinds.RUNTIME_CLASS)
+        return may_protect and super().wants(kind, operation, subresource)
 
     async def admit(self, request: Request[ApiObject]) -> None:
         # The writes of Orchestra's controllers have no manager. They only pass on what is stored already.
-        gained = gained_protections(request.obj, request.old) if request.write_options.manager else ()
-        ignoring = await self._ignoring.read() if gained else {}
-        for each in gained:
-            if names := ignoring.get(each):
+        if not request.write_options.manager:
+            return
+        from orchestra.objects.findings.finding import abbreviate_names
+        from orchestra.objects.generic.protections import gained_protections, ignoring_nodes
+
+        for each in gained_protections(request.obj, request.old):
+            if names := ignoring_nodes(each, await self._older_nodes.read()):
                 raise request.forbidden(
                     f"{each.name} is not enforced on {abbreviate_names(names)}, where Orchestra is older "
                     f"than {each.since[0]}.{each.since[1]}.0: run `orchestra fleet upgrade` first"
                 )
+
+
+def _older(nodes: Sequence[core.Node]) -> list[core.Node]:
+    return [node for node in nodes if release_of(node.status.nodeInfo.kubeletVersion) < OWN_RELEASE]
