@@ -38,9 +38,9 @@ _NOT_READY: Final = "it has no contact with a majority of masters"
 def marked_as_relay() -> Iterator[None]:
     """Makes the masters require credentials on this process's connections, during the block.
 
-    A master normally trusts a client without credentials, if it runs on the same machine as the same Unix
-    user. But any local user can connect through a relay. So the relay sets its soft RLIMIT_LOCKS to 0, which
-    the master reads from /proc as a sign not to trust the process. Linux itself does not enforce that limit.
+    A master of 0.7.0 trusts a TCP peer of its own Unix user, and any local user can connect through a relay.
+    So the relay sets its soft RLIMIT_LOCKS to 0, which the master reads from /proc as a sign not to trust the
+    process. Linux itself does not enforce that limit.
     """
     if not IS_LINUX:
         yield

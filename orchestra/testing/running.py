@@ -187,7 +187,6 @@ class RunningCluster:
         if self.switch is not None:
             self.server = rest_address = self._relays.listen(self._ways_to_masters, tries_all=True)
         else:
-            # A relay in this process would pass on the masters' trust in their own Unix user.
             self.server = self.daemons.server
             rest_address = self.daemons.balancer.arguments[0] if self.daemons.balancer else self.server
         self.environment = access.write_files(self.folder, self.server, rest_address, self.credentials)

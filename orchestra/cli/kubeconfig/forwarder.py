@@ -175,9 +175,6 @@ class _Tls:
 
 
 async def _main(path: str) -> None:
-    # A master requires no credentials from a local process that runs as the master's Unix user. Any local
-    # user could exploit that by connecting through this process. The marker makes a master require
-    # credentials on this process's connections.
     with marked_as_relay():
         await Forwarder(path).run()
 

@@ -123,9 +123,9 @@ class RegistryServer:
     def _refuse_browsers(self, request: HttpRequest) -> None:
         """Refuses requests from web browsers.
 
-        The master accepts requests without credentials from local programs that run as its own Unix user. If
-        a browser is such a program, any web page could use that access. With DNS rebinding, a page sends no
-        Origin header with a GET, but its own domain name is in the Host header. So that is checked too.
+        In an open cluster, or with a login that the browser remembers, any web page could use the registry.
+        With DNS rebinding, a page sends no Origin header with a GET, but its own domain name is in the Host
+        header. So that is checked too.
         """
         if is_from_browser(request):
             raise Forbidden("the registry takes no requests from web browsers")

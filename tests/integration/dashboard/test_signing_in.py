@@ -1,6 +1,7 @@
 """One command signs a browser in, and nobody else gains anything by it."""
 
 import asyncio
+import os
 import re
 import signal
 import stat

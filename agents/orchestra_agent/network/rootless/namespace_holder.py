@@ -119,9 +119,7 @@ def main() -> None:
     """Runs the program. It first detaches from the agent that started it, as it serves other agents too."""
     if os.fork():
         os._exit(0)
-    # Orchestra's API server trusts local processes of its own Unix user without credentials. slirp4netns is
-    # such a process, and makes connections on behalf of pods, which must not get that trust. This call tags
-    # the current process so that the API server demands credentials from it. slirp4netns inherits the tag.
+    # slirp4netns makes connections on behalf of pods, and inherits this tag.
     process_tags.tag_as_relay(is_relay=True)
     # slirp4netns needs a socket for each connection.
     raise_open_files_limit()

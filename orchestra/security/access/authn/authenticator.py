@@ -8,6 +8,7 @@ record, unlike a ServiceAccount's signed token.
 
 import hashlib
 import hmac
+import pwd
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import cached_property, lru_cache
@@ -19,7 +20,6 @@ from orchestra.base.system.local_sockets import is_local
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
-from orchestra.security.access.authn.local_callers import local_user
 from orchestra.security.access.authn.provider_users import (
     ProviderLogin,
     ProviderUsers,
@@ -132,7 +132,7 @@ class Authenticator:
             raise Unauthorized(
                 _NOT_THE_OWNER if is_from_this_machine and self._trusts_local else _NO_CREDENTIALS
             )
-        return Identity(local_user(origin.local_uid))
+        return Identity(_local_user(origin.local_uid))
 
     def check_expiry(self, identity: Identity) -> None:
         """Raises Unauthorized, with advice on how to get a new credential, if the credential has expired."""
@@ -255,6 +255,16 @@ class Authenticator:
             raise UnknownCredential("the token was revoked together with its pod's node")
         check_requester(credential_cache, claims.requester, claims.issued_seconds)
         return Identity(_account_user(claims), expires_seconds=claims.expires_seconds, audiences=audiences)
+
+
+@lru_cache
+def _local_user(uid: int) -> User:
+    """Returns the API user system:local:NAME for a Unix user. Its groups include system:masters."""
+    try:
+        name = pwd.getpwuid(uid).pw_name
+    except KeyError:
+        name = str(uid)
+    return User(model.LOCAL_PREFIX + name, (SUPERUSERS, AUTHENTICATED))
 
 
 def _matching_audiences(own: Sequence[str], wanted: Sequence[str]) -> tuple[str, ...]:

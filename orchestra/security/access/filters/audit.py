@@ -119,7 +119,7 @@ class AuditLog:
             "verb": attributes.verb,
             "objectRef": {key: _truncate(value) for key, value in object_ref if value},
             "requestURI": method,
-            "sourceIPs": [source.rpartition(":")[0].strip("[]").removeprefix("::ffff:")],
+            "sourceIPs": [_ip_of(source)],
             "responseStatus": {"reason": code or "OK"},
             **extra_fields,
         }
@@ -188,3 +188,10 @@ def _user_json(user: User) -> dict[str, Any]:
 
 def _truncate(text: str) -> str:
     return text.encode()[:_TEXT_BYTES_MAX].decode(errors="ignore")
+
+
+def _ip_of(source: str) -> str:
+    """Returns the IP address of a call's peer. A caller at a Unix socket has the loopback address."""
+    if source.startswith("unix:"):
+        return "127.0.0.1"
+    return source.rpartition(":")[0].strip("[]").removeprefix("::ffff:")

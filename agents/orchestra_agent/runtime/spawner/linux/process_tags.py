@@ -78,10 +78,10 @@ def mark_spawner(node_tag: int) -> None:
 def tag_as_relay(is_relay: bool) -> None:
     """Makes an API server on this machine require credentials from this process, or undoes that.
 
-    This is a second use of RLIMIT_LOCKS, unrelated to the tags of containers. Orchestra's API server trusts
-    local processes of root and of its own Unix user without credentials, unless their soft limit is lowered.
-    A process that relays the connections of other programs, as for port-forward, must not pass that trust on
-    to them. So it calls this with True, which sets the soft limit to 0. A child process inherits the 0, and
+    This is a second use of RLIMIT_LOCKS, unrelated to the tags of containers. A master trusts the processes
+    of root and of its own Unix user unless their soft limit is lowered, and one of 0.7.0 does so over TCP
+    too. A process that relays the connections of other programs, as for port-forward, must not pass that
+    trust on. So it calls this with True, which sets the soft limit to 0. A child process inherits the 0, and
     can call this with False to be trusted again.
     """
     hard = resource.getrlimit(RLIMIT_LOCKS)[1]
