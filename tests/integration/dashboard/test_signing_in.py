@@ -88,7 +88,7 @@ async def test_other_users_of_the_machine_gain_nothing_by_the_command(site, tmp_
         assert stat.S_IMODE(os.stat(address.removeprefix("file://")).st_mode) == 0o600
         for path in ("dashboard/api/v1/secrets", "dashboard/insight/v1/overview", "v2/_catalog"):
             assert await as_nobody("-o", "/dev/null", "-w", "%{http_code}", f"{origin}/{path}") == "401"
-        async with site.visit(link=address) as page:
+        async with site.visit(link=link, through=address) as page:
             await expect(page.locator(".user")).to_contain_text("system:local:")
     assert not list(tmp_path.glob("*.html"))
 

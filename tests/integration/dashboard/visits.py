@@ -87,8 +87,11 @@ class Site:
             yield client
 
     @asynccontextmanager
-    async def visit(self, address="", namespace="", *, client=None, link="", **options):
-        """Yields a page that has signed in, at an address such as `object/apps/Deployment/shop/web`."""
+    async def visit(self, address="", namespace="", *, client=None, link="", through="", **options):
+        """Yields a page that has signed in, at an address such as `object/apps/Deployment/shop/web`.
+
+        `through` is the URL of a page that redirects to `link`.
+        """
         link = link or await link_to(self.master, client or self.client, namespace)
         context, faults = await self.browser.new_context(**{"viewport": WIDE} | options), []
         context.set_default_timeout(DEADLINE_SECONDS * 1000)
@@ -106,7 +109,7 @@ class Site:
         context.on("weberror", lambda error: faults.append(error.error.stack))
         async with context:
             page = await context.new_page()
-            await page.goto(link)
+            await page.goto(through or link)
             await expect(page.locator("h1")).to_be_visible()
             if address:
                 await go(page, address + f"?namespace={namespace}" * bool(namespace))
