@@ -7,7 +7,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.services.environment import read_environment
 from orchestra.hosts.services.flag_file import parse_entries
 from orchestra.hosts.services.layout import AGENT, FLAG_VARIABLE_PREFIXES, SERVICE_ENVIRONMENT, ServiceLayout
-from orchestra_agent.network.mesh import saved_guard
+from orchestra_agent.network.mesh.files import guard_path
+from orchestra_agent.network.netfilter import nftables
 
 
 def guard_agent(layout: ServiceLayout) -> str:
@@ -22,11 +23,11 @@ def guard_agent(layout: ServiceLayout) -> str:
 
     # A service's working directory is the root.
     name = setting("name") or os.uname().nodename.split(".")[0].lower()
-    data_dir = Path("/", setting("data-dir") or f"orchestra-agent-{name}")
-    if not saved_guard.exists(data_dir):
+    saved = guard_path(Path("/", setting("data-dir") or f"orchestra-agent-{name}"))
+    if not saved.exists():
         return "this node encrypts no traffic, so there is nothing to block"
     try:
-        saved_guard.load(data_dir)
+        nftables.commit_here([saved.read_text()])
     except OSError as error:
         raise OrchestraError(
             f"cannot block plaintext to other nodes until the agent starts: {error}"

@@ -21,7 +21,7 @@ _HEAD: Final = "# `orchestra fleet` has added these rules to the firewall, and r
 _LINE: Final = re.compile(r"(?m)^(\S+) (ufw|firewalld:\S*) (tcp|udp) (\d+) ([0-9a-f.:]+)$")
 _UFW_COMMENT: Final = "comment orchestra"
 # It is positive, so that the zone's own denials come first.
-_FIREWALLD_PRIORITY: Final = 7071
+_FIREWALLD_PRIORITY: Final = 30007
 # `ufw allow` would replace the owner's rule for the same packets, even one that denies them.
 _UFW_PRELUDE: Final = f"""added=$(ufw show added)
 allow() {{ case $added in *" $1"*) ;; *) ufw allow $1 {_UFW_COMMENT} ;; esac; }}"""
@@ -39,6 +39,14 @@ class Opening(NamedTuple):
     protocol: str
     port: int
     source: str
+
+
+class Computer(NamedTuple):
+    """The computer that has dialled a host by SSH."""
+
+    name: str
+    # The source of its packets to the host's address, or "" if it has no route there.
+    address: str = ""
 
 
 # The rules for each other machine, by its name.
@@ -68,11 +76,11 @@ def openings_of(record: Record) -> set[Opening]:
 
 
 def wanted_record(
-    target: ExaminedHost, hosts: Iterable[ExaminedHost], firewalls: Collection[str], computer: str
+    target: ExaminedHost, hosts: Iterable[ExaminedHost], firewalls: Collection[str], computer: Computer | None
 ) -> Record:
     """Returns a host's rules for the other `hosts`, and for the `computer` that has dialled it by SSH.
 
-    `computer` is "" if the command runs on the host itself.
+    `computer` is None if the command runs on the host itself.
     """
 
     def openings(ports: Sequence[RolePort], sources: Iterable[Ip]) -> frozenset[Opening]:
@@ -89,9 +97,11 @@ def wanted_record(
         if host.name != target.name
     }
     if computer and MASTER in target.purpose.roles:
-        record[COMPUTER_PREFIX + computer] = openings(
-            [target.purpose.api_port], _ips([target.facts.ssh_client])
-        )
+        sources = _ips([target.facts.ssh_client])
+        # SSH may have taken the other IP version than the API's clients will.
+        if (":" in target.facts.ssh_client) != (":" in computer.address):
+            sources += _ips([computer.address])
+        record[COMPUTER_PREFIX + computer.name] = openings([target.purpose.api_port], sources)
     return record
 
 

@@ -9,10 +9,12 @@ import socket
 from collections.abc import Mapping
 from typing import Final
 
+from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.between_hosts import ExaminedHost
 from orchestra.hosts.doctor.firewall_rules import (
     COMPUTER_PREFIX,
+    Computer,
     Record,
     change_script,
     openings_of,
@@ -25,13 +27,15 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services.layout import FIREWALL_RECORD
 
+# Prints firewalld's zone for the interface that has the address $1.
+_PRINT_ZONE: Final = """device=$(ip -o address show to "$1" | awk '{ print $2; exit }')
+firewall-cmd --get-zone-of-interface="$device" 2>/dev/null || firewall-cmd --get-default-zone"""
 # Deletes the file $1, and its folder if that is then empty.
 _DELETE_RECORD: Final = 'rm -f "$1" "$1.new" && { rmdir "${1%/*}" 2>/dev/null || true; }'
 
 
 async def admit_hosts(fleet: FleetOperation, hosts: Mapping[RemoteHost, ExaminedHost]) -> None:
     """Lets the hosts through each other's firewalls. The rules for machines that are not among them stay."""
-    computer = "-".join(socket.gethostname().split()) or "unnamed"
 
     async def admit(remote: RemoteHost) -> None:
         record = parse_record(remote.firewall_record)
@@ -40,13 +44,25 @@ async def admit_hosts(fleet: FleetOperation, hosts: Mapping[RemoteHost, Examined
         for owner in saving_firewalls(remote.facts.firewalls):
             by_owner[owner] = owner
             if owner == "firewalld":
-                zone = await remote.shell.run("firewall-cmd --get-default-zone")
-                by_owner[owner] = f"firewalld:{zone.out.strip()}"
-        caller = "" if remote.host.is_local else computer
-        wanted = wanted_record(hosts[remote], hosts.values(), by_owner.values(), caller)
+                zone = await remote.shell.run(_PRINT_ZONE, remote.facts.address)
+                by_owner[owner] = "firewalld:" + zone.out.strip().rpartition("\n")[2]
+        computer = None if remote.host.is_local else _this_computer(remote.facts.address)
+        wanted = wanted_record(hosts[remote], hosts.values(), by_owner.values(), computer)
         await _change(remote, {**record, **wanted})
 
     await fleet.run_on_each([each for each in hosts if each.firewall_record], admit)
+
+
+def _this_computer(destination: str) -> Computer:
+    name = "-".join(socket.gethostname().split())
+    try:
+        family = socket.AF_INET6 if ":" in destination else socket.AF_INET
+        with socket.socket(family, socket.SOCK_DGRAM) as sock:
+            # This only looks up the route, and sends nothing.
+            sock.connect((destination, API_PORT))
+            return Computer(name, sock.getsockname()[0])
+    except OSError:
+        return Computer(name)
 
 
 async def shut_out_departed(fleet: FleetOperation) -> None:

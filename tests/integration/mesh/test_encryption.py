@@ -11,7 +11,7 @@ from pathlib import Path
 
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.objects.exposure.policy import ROUTED_NETWORKS
-from orchestra_agent.network.mesh import keys, saved_guard
+from orchestra_agent.network.mesh import files, keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
@@ -264,7 +264,7 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
                             "orchestra-mesh" not in cluster.run(machine, "nft", "list", "tables")
                         )
                     )
-                    until(lambda machine=machine: not saved_guard.exists(tmp_path / machine))
+                    until(lambda machine=machine: not files.guard_path(tmp_path / machine).exists())
                     assert "orchw" not in cluster.run(machine, "ip", "link")
                     assert "proto 79" not in cluster.run(machine, "ip", "rule")
                 outsider.sendto(b"afterwards", (pods["pi2"], DATAGRAM_PORT))

@@ -232,10 +232,11 @@ def test_the_mesh_works_with_strict_firewalls_a_small_mtu_and_dual_stack_pods(tm
         for machine in machines:
             # As with ufw, on a distribution that checks reverse paths strictly.
             cluster.run(machine, "sysctl", "net.ipv4.conf.all.rp_filter=1")
-            for accepted in ("-i lo", "-m conntrack --ctstate RELATED,ESTABLISHED", "-p tcp --dport 7070"):
+            for accepted in ("-i lo", "-m conntrack --ctstate RELATED,ESTABLISHED"):
                 cluster.run(machine, "iptables", "-A", "INPUT", *accepted.split(), "-j", "ACCEPT")
             for chain in ("INPUT", "FORWARD"):
                 cluster.run(machine, "iptables", "-P", chain, "DROP")
+        cluster.run("vm", "iptables", "-A", "INPUT", "-p", "tcp", "--dport", "7070", "-j", "ACCEPT")
         cluster.up(["vm"], machines, "--pod-cidr=10.244.0.0/16,fd00:10:244::/56")
         pods = cluster.run_pods(*machines)
         wait_for_kinds(cluster, {("vm", "pi"): "nat", ("pi", "car"): "relayed"})
@@ -247,6 +248,11 @@ def test_the_mesh_works_with_strict_firewalls_a_small_mtu_and_dual_stack_pods(tm
         ipv6 = cluster.read("pod", "car")["status"]["podIPs"][1]["ip"]
         with server, cluster.in_pod("pi"):
             socket.create_connection((ipv6, 4000), 30).close()
+        # A master behind NAT would be reached through the mesh.
+        with cluster.network.entered("pi"):
+            server = socket.create_server(("", 7070))
+        with server, cluster.in_pod("vm"):
+            socket.create_connection((cluster.network.address("pi"), 7070), 30).close()
         # A pod reaches the API, whose address is also the VM's WireGuard endpoint.
         with cluster.in_pod("pi"):
             socket.create_connection(("10.96.0.1", 443), 30).close()

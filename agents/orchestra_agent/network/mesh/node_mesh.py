@@ -23,7 +23,7 @@ from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
 from orchestra_agent.network import devices
-from orchestra_agent.network.mesh import guard, keys, other_vpns, routes, saved_guard
+from orchestra_agent.network.mesh import files, guard, keys, other_vpns, routes
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.endpoint_names import EndpointNames
@@ -200,12 +200,12 @@ class NodeMesh(Actor):
             self._context.on_change()
 
     async def _leave(self) -> None:
-        data_dir = self._context.settings.data_dir
-        if self._finder is not None or self._context.address.mesh_address or saved_guard.exists(data_dir):
+        saved_guard = files.guard_path(self._context.settings.data_dir)
+        if self._finder is not None or self._context.address.mesh_address or saved_guard.exists():
             self.close()
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
-            await in_thread(saved_guard.delete, data_dir)
+            saved_guard.unlink(missing_ok=True)
             self._finder = None
             self._guard_commands = []
 
@@ -288,7 +288,7 @@ class NodeMesh(Actor):
     def _save_guard(self) -> None:
         try:
             if not self._is_guard_saved:
-                saved_guard.save(self._context.settings.data_dir, self._guard_commands)
+                files.save_guard(self._context.settings.data_dir, self._guard_commands)
                 self._is_guard_saved = True
         except OSError as error:
             # A full disk must not end the mesh. The next repair tries again.

@@ -11,7 +11,7 @@ from orchestra.hosts.doctor.between_hosts import (
     public_port_findings,
 )
 from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.doctor.firewall_rules import parse_record, record_text, wanted_record
+from orchestra.hosts.doctor.firewall_rules import Computer, parse_record, record_text, wanted_record
 from orchestra.hosts.doctor.firewalls import find_dropping_chains
 from orchestra.hosts.doctor.purpose import MachinePurpose
 
@@ -25,7 +25,7 @@ def host(name, address, purpose=None, *more_addresses, site=0, **facts):
     return ExaminedHost(name, address, known, purpose or MachinePurpose(), site)
 
 
-def admitted(target, *others, computer=""):
+def admitted(target, *others, computer=None):
     record = wanted_record(target, [target, *others], ["ufw"], computer)
     return {name: {(each.source, each.port) for each in openings} for name, openings in record.items()}
 
@@ -33,12 +33,21 @@ def admitted(target, *others, computer=""):
 def test_each_machine_gets_only_the_ports_that_its_roles_need():
     master = host("a", "10.0.0.1", ssh_client="10.0.0.99")
     others = host("b", "10.0.0.2"), host("c", "10.0.0.3", NODE, ssh_client="10.0.0.99")
-    assert admitted(master, *others, computer="laptop") == {
+    assert admitted(master, *others, computer=Computer("laptop", "192.168.5.5")) == {
         "b": {("10.0.0.2", 7070), ("10.0.0.2", 7071), ("10.0.0.2", 4789)},
         "c": {("10.0.0.3", 7070), ("10.0.0.3", 4789)},
         "computer:laptop": {("10.0.0.99", 7070)},
     }
-    assert admitted(others[1], master, computer="laptop") == {"a": {("10.0.0.1", 4789)}}
+    assert admitted(others[1], master, computer=Computer("laptop", "192.168.5.5")) == {
+        "a": {("10.0.0.1", 4789)}
+    }
+
+
+def test_a_computer_that_has_dialled_by_ipv6_reaches_the_api_by_ipv4():
+    master = host("a", "10.0.0.1", ssh_client="fe80::9%eth0")
+    assert admitted(master, computer=Computer("laptop", "10.0.0.9")) == {
+        "computer:laptop": {("fe80::9", 7070), ("10.0.0.9", 7070)}
+    }
 
 
 @pytest.mark.parametrize(
@@ -71,7 +80,7 @@ def test_a_port_is_not_opened_for_a_site_whose_address_is_unknown():
 
 def test_a_record_is_read_as_it_was_written():
     hosts = [host("a", "fd00::1", ssh_client="fe80::9%eth0"), host("b", "fd00::2")]
-    record = wanted_record(hosts[0], hosts, ["ufw", "firewalld:public"], "laptop")
+    record = wanted_record(hosts[0], hosts, ["ufw", "firewalld:public"], Computer("laptop"))
     assert parse_record(record_text(record) + "c ufw tcp 1 $(reboot)\n") == record
 
 
