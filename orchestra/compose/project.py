@@ -19,6 +19,9 @@ class Location:
     file: str
     # It counts from 1. 0 means the whole file.
     line: int = 0
+    # The text as it was written, if variables were substituted into it, and otherwise "". It stays with
+    # whatever is derived from that text.
+    template: str = field(default="", compare=False, repr=False)
 
     def __str__(self) -> str:
         return f"{self.file}:{self.line}" if self.line else self.file
@@ -91,6 +94,10 @@ class Project:
             if location is not None:
                 return location
         return Location(self.files[0] if self.files else "")
+
+    def is_substituted(self, *path: str | int) -> bool:
+        """Whether a value of the model may contain that of a variable, and so may be a secret."""
+        return bool(self.locate(*path).template)
 
     def problem(self, path: KeyPath, message: str) -> Problem:
         """Returns a problem that is located at a value of the model."""

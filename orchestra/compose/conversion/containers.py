@@ -11,10 +11,12 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from orchestra.compose.conversion.container.abilities import nodes_can_apply
+from orchestra.compose.conversion.container.substituted import container_words, handler_words, hide, literal
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
 from orchestra.compose.conversion.gpus import set_gpus
 from orchestra.compose.conversion.groups import Group, Member
+from orchestra.compose.conversion.labels import digest
 from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.model import Service
 from orchestra.compose.model.common import Hook
@@ -38,7 +40,7 @@ _CPU_PERIOD: Final = 100_000
 def configure_container(context: Context, group: Group, member: Member) -> None:
     service = member.service
     container = member.container
-    _set_command(member)
+    _set_command(context, member)
     _set_environment(context, group, member)
     _set_pull_policy(context, member)
     _set_resources(context, member)
@@ -53,30 +55,32 @@ def configure_container(context: Context, group: Group, member: Member) -> None:
         container.stdin = True
 
 
-def literal(text: str) -> str:
-    """Escapes a word or a variable's value, in which Kubernetes would expand `$(NAME)` and `$$`."""
-    return text.replace("$", "$$") if "$(" in text or "$$" in text else text
-
-
-def _set_command(member: Member) -> None:
+def _set_command(context: Context, member: Member) -> None:
+    container = member.container
     entrypoint = member.service.get("entrypoint")
     if entrypoint in ([], [""]):
         member.options["ignoreEntrypoint"] = True
     elif entrypoint:
-        member.container.command.extend(map(literal, entrypoint))
+        container.command.extend(
+            container_words(context, member.hidden, entrypoint, member.path("entrypoint"))
+        )
     # With `command: []`, Docker's engine also uses the image's CMD, unless there is an `entrypoint`.
-    member.container.args.extend(map(literal, member.service.get("command") or ()))
+    command = member.service.get("command") or ()
+    container.args.extend(container_words(context, member.hidden, command, member.path("command")))
 
 
 def _set_environment(context: Context, group: Group, member: Member) -> None:
     variables = member.service.get("environment", {})
-    from_files = env_file_variables(context, member)
-    add_variables(context, group, member.container, variables, member.path("environment"), from_files)
+    path = member.path("environment")
+    add_variables(context, group, member.container, variables, path, private_variables(context, member))
 
 
-def env_file_variables(context: Context, member: Member) -> frozenset[str]:
-    """Returns the names of a service's variables that are written in an `env_file`, and not in YAML."""
-    return context.project.env_file_variables.get(member.name, frozenset())
+def private_variables(context: Context, member: Member) -> set[str]:
+    """Returns the names of a service's variables whose values are not written in its YAML."""
+    project = context.project
+    variables = member.service.get("environment", {})
+    substituted = {name for name in variables if project.is_substituted(*member.path("environment", name))}
+    return substituted.union(project.env_file_variables.get(member.name, ()))
 
 
 def add_variables(
@@ -85,17 +89,21 @@ def add_variables(
     container: core.Container,
     variables: Mapping[str, str | None],
     path: KeyPath,
-    from_files: Collection[str],
+    private: Collection[str],
 ) -> None:
-    """Gives a container its variables. Those that look secret or are in `from_files` go into a Secret."""
+    """Gives a container its variables. Those that look secret or are in `private` go into a Secret."""
     secret_values: dict[str, bytes] = {}
     for name, value in sorted(variables.items()):
         if value is None:
             continue
         if names.env_var_name(name) is not None:
             context.warn((*path, name), "is left out: a variable's name must be printable ASCII without '='")
-        elif names.config_key(name) is None and (name in from_files or looks_secret(name, value)):
-            secret_values[name] = value.encode(errors="surrogateescape")
+        elif name in private or looks_secret(name, value):
+            # A Secret's key has fewer characters than a variable's name.
+            key = name if names.config_key(name) is None else f"ORCHESTRA_VALUE_{digest(name)}"
+            secret_values[key] = value.encode(errors="surrogateescape")
+            if key != name:
+                container.env.add(name=name, value=f"$({key})")
         else:
             container.env.add(name=name, value=literal(value) or None)
     if secret_values:
@@ -256,6 +264,8 @@ def _hook_command(context: Context, hooks: Sequence[Hook], member: Member, key: 
     """Returns one command that runs all hooks in turn. A single plain hook needs no shell in the image."""
     _set_hook_user(context, hooks, member, key)
     steps = []
+    # The paths of the values that become part of the script.
+    parts: list[KeyPath] = []
     needs_shell = len(hooks) > 1
     for index, hook in enumerate(hooks):
         path = member.path(key, index)
@@ -268,10 +278,19 @@ def _hook_command(context: Context, hooks: Sequence[Hook], member: Member, key: 
         if variables:
             prefix += f"export {shlex.join(variables)} && "
         needs_shell = needs_shell or bool(prefix)
+        parts += [(*path, "command", at) for at in range(len(hook.get("command") or ()))]
+        parts += [
+            (*path, "working_dir"),
+            *((*path, "environment", name) for name in hook.get("environment", {})),
+        ]
         steps.append(f"({prefix}exec {shlex.join(hook.get('command') or ())})")
-    if needs_shell:
-        return ["/bin/sh", "-c", " && ".join(steps)]
-    return list(hooks[0].get("command") or ()) if hooks else []
+    if not needs_shell:
+        command = (hooks[0].get("command") or ()) if hooks else ()
+        return handler_words(context, member.hidden, command, member.path(key, 0, "command"))
+    script = " && ".join(steps)
+    if any(context.project.is_substituted(*each) for each in parts):
+        script = f'eval "${hide(member.hidden, script)}"'
+    return ["/bin/sh", "-c", script]
 
 
 def _set_hook_user(context: Context, hooks: Sequence[Hook], member: Member, key: str) -> None:

@@ -21,13 +21,17 @@ from orchestra.compose.project import KeyPath, Project
 from orchestra.objects import names
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
-from orchestra.pb import core, meta
+from orchestra.objects.own_names.usages import is_own_key
+from orchestra.objects.volumes import backups
+from orchestra.pb import core, meta, networking
 
 # The limit for the name of a StatefulSet, whose controller appends a hash to it in a label's value.
 _SERVICE_NAME_MAX: Final = 52
 # Controllers select their pods by these labels, so a user's labels may not replace them.
 CONTROLLER_LABELS: Final = ("pod-template-hash", "controller-revision-hash", "controller-uid", "job-name")
 _RESERVED_PREFIXES: Final = ("orchestra.dev/compose-", "orchestra.dev/config-hash", "batch.kubernetes.io/")
+# The labels or annotations that have a command for backups.
+DUMP_KEYS: Final = (backups.COMMAND, "k8up.io/backupcommand")
 
 
 class Context:
@@ -125,7 +129,32 @@ class Context:
                 "is left out: Kubernetes allows only keys of up to 63 letters, digits, '-', '_' and '.'",
             )
             return False
+        if not self.is_public(path, key):
+            if key not in DUMP_KEYS:
+                self.warn((*path, key), "is left out, because viewers would see the value of its variable")
+            return False
         return True
+
+    def is_public(self, path: KeyPath, key: str) -> bool:
+        """Whether one of the labels or annotations at `path` may be in an object that viewers can read.
+
+        With a variable, it has to be a setting of Orchestra, or a label on which a NetworkPolicy depends.
+        """
+        if not self.project.is_substituted(*path, key):
+            return True
+        return key not in DUMP_KEYS and (is_own_key(key) or key in self._keys_of_policies)
+
+    @cached_property
+    def _keys_of_policies(self) -> set[str]:
+        keys: set[str] = set()
+        for policy in self._existing.values():
+            if isinstance(policy, networking.NetworkPolicy):
+                # `from` is a keyword in Python.
+                peers = [peer for rule in policy.spec.ingress for peer in getattr(rule, "from")]
+                peers += [peer for rule in policy.spec.egress for peer in rule.to]
+                for selector in (policy.spec.podSelector, *(peer.podSelector for peer in peers)):
+                    keys.update(selector.matchLabels, (each.key for each in selector.matchExpressions))
+        return keys
 
 
 def object_key(obj: ApiObject) -> tuple[str, str, str]:

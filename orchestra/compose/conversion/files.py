@@ -247,6 +247,7 @@ def _mount_reference(
     if source is None:
         return
     content = with_permissions(context, member, reference, definition, source, target, path)
+    is_secret |= "environment" in definition or context.project.is_substituted(section, key, "content")
     name = mount_content(
         context, group, member, content, stem=key, target=target, is_secret=is_secret, path=(section, key)
     )

@@ -46,6 +46,8 @@ class Member:
     retries: int
     container: core.Container
     options: ContainerOptions = field(default_factory=ContainerOptions)
+    # The variables that stand for substituted words (see `container/substituted.py`).
+    hidden: dict[str, bytes] = field(default_factory=dict)
 
     @property
     def has_other_user(self) -> bool:

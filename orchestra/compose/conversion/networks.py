@@ -1,8 +1,8 @@
 """Converts the networks of a Compose project, and the names that its services have on them.
 
 All pods of a cluster are in one network. Each pod has a label for each of its Compose networks, by which the
-nodes separate the pods and answer their DNS queries; see `objects/network/compose`. NetworkPolicies cut
-internal networks off from the outside, and separate a project's services on nodes up to 0.6.0.
+nodes separate the pods and answer their DNS queries; see `objects/network/compose`. NetworkPolicies close
+internal networks in both directions, and separate a project's services on nodes up to 0.6.0.
 
 Each Compose network also has a *directory*: a namespace that is in the `dnsConfig` of the network's pods.
 If a network is external or has an explicit name, other projects may join it, so each member has an
@@ -12,7 +12,7 @@ ExternalName Service in the directory. For all other networks that namespace doe
 from collections.abc import Mapping, Sequence
 from itertools import combinations
 
-from orchestra.compose.conversion.container.abilities import outdated_node
+from orchestra.compose.conversion.container.abilities import outdated_node, require_current_nodes
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import (
@@ -24,13 +24,15 @@ from orchestra.compose.conversion.labels import (
     namespace_of,
 )
 from orchestra.compose.conversion.services import PublishedPort, is_internal, names_of, set_aliases
+from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.project import KeyPath
 from orchestra.objects import intstr, kinds
 from orchestra.objects.network.compose.names import ServiceNames, format_names, is_name_service
-from orchestra.objects.network.compose.pods import BRIDGE, NETWORK_LABEL_PREFIX
+from orchestra.objects.network.compose.pods import BRIDGE, INTERNAL_LABEL, NETWORK_LABEL_PREFIX
 from orchestra.objects.network.compose.separation import project_settings
 from orchestra.objects.network.dns_aliases import COMPOSE_NAMES
 from orchestra.objects.pods.network import why_no_policies
+from orchestra.objects.selectors import selector_from
 from orchestra.objects.traffic.peers import DNS_LABELS, PROXY_LABELS, SYSTEM, VPN_LABELS
 from orchestra.pb import core, meta, networking
 
@@ -46,6 +48,9 @@ def add_networks(
         headless.metadata.annotations[COMPOSE_NAMES] = format_names(names)
         for name in _networks_of(context, group).values():
             group.template.metadata.labels[_network_label(name)] = "true"
+        if is_internal(context, group) and _networks_of(context, group):
+            group.template.metadata.labels[INTERNAL_LABEL] = "true"
+            require_current_nodes(context, group.leader.path("networks"))
         if group.template.spec.dnsPolicy != "None":
             _add_search_domains(context, group)
         for key, name in shared_networks(context, group).items():
@@ -58,17 +63,21 @@ def add_networks(
     nodes = context.target.nodes
     if nodes and all(map(why_no_policies, nodes)):
         # The scheduler would find no node for a pod that a policy selects.
-        subject = "the networks are not separated" if path else "other projects can reach these containers"
-        context.warn(
-            path or subjects[0].leader.path(),
-            f"{subject}, because no node filters its pods' traffic: {why_no_policies(nodes[0])}",
-        )
+        why = f"no node filters its pods' traffic: {why_no_policies(nodes[0])}"
+        if path:
+            refuse(context, path, why)
+        else:
+            context.warn(
+                subjects[0].leader.path(), f"other projects can reach these containers, because {why}"
+            )
         return
     _warn_of_open_node(context, subjects[0].leader.path())
     separates_by_policies = path is not None and _needs_ingress_policies(context)
     for group in subjects:
-        if separates_by_policies or is_internal(context, group):
-            _add_policy(context, group, published[group], has_ingress=separates_by_policies)
+        if is_internal(context, group):
+            _add_internal_policy(context, group)
+        elif separates_by_policies:
+            _add_separating_policy(context, group, published[group])
 
 
 def _warn_of_open_node(context: Context, path: KeyPath) -> None:
@@ -88,7 +97,8 @@ def _needs_ingress_policies(context: Context) -> bool:
     if any(PROJECT_LABEL not in obj.metadata.labels for obj in restricting):
         # Policies add up. New ones would open what the user has closed, but existing ones may be all that
         # lets the services connect.
-        return any(context.owns(obj) and obj.spec.ingress for obj in restricting)
+        separating = (obj for obj in restricting if "Egress" not in obj.spec.policyTypes)
+        return any(context.owns(obj) and obj.spec.ingress for obj in separating)
     return not context.target.nodes or bool(outdated_node(context))
 
 
@@ -211,21 +221,62 @@ def _peer(namespace: str | None, labels: Mapping[str, str]) -> networking.Networ
     return peer
 
 
-def _add_policy(
-    context: Context, group: Group, published: Sequence[PublishedPort], *, has_ingress: bool
-) -> None:
+def _new_policy(context: Context, group: Group, *types: str) -> networking.NetworkPolicySpec:
     policy = networking.NetworkPolicy(metadata=context.metadata(group.name, group.label))
-    spec = policy.spec
-    spec.podSelector.matchLabels.update(context.labels(group.label))
+    policy.spec.podSelector.matchLabels.update(context.labels(group.label))
+    policy.spec.policyTypes.extend(types)
+    context.add(policy, group.leader.path("networks"))
+    return policy.spec
+
+
+def _add_internal_policy(context: Context, group: Group) -> None:
+    """Lets a pod talk only to the project's containers on its networks."""
+    spec = _new_policy(context, group, "Ingress", "Egress")
+    peers = []
+    for name in _networks_of(context, group).values():
+        member = {_network_label(name): "true"}
+        peers.append(_peer(context.namespace, context.labels() | member))
+        # Any user can label a pod, but only an administrator a namespace.
+        guests = _peer(None, member)
+        guests.namespaceSelector.matchLabels.update(member)
+        peers.append(guests)
+    if not peers:
+        return
+    for key, name in shared_networks(context, group).items():
+        command = f"orchestra label namespace NAME {_network_label(name)}=true"
+        context.info(("networks", key, "internal"), f"another project can use it only after `{command}`")
+    spec.egress.add(to=[*peers, _peer(SYSTEM, DNS_LABELS)])
+    if not _is_closed_by_user(context, group):
+        # The VPN admits only those who have the right to this very service.
+        peers.append(_peer(SYSTEM, VPN_LABELS))
+        if any(member.extension.routes for member in group.members):
+            peers.append(_peer(SYSTEM, PROXY_LABELS))
+        # `from` is a keyword in Python.
+        getattr(spec.ingress.add(), "from").extend(peers)
+
+
+def _is_closed_by_user(context: Context, group: Group) -> bool:
+    """Whether the user's policies alone decide who reaches a pod. A further rule would only open it."""
+    stored = context.existing(kinds.NETWORK_POLICY, group.name)
+    if stored is not None and stored.spec.ingress:
+        return False
+    labels = {**group.template.metadata.labels, **context.labels(group.label)}
+    return any(
+        isinstance(obj, networking.NetworkPolicy)
+        and PROJECT_LABEL not in obj.metadata.labels
+        and "Ingress" in obj.spec.policyTypes
+        and selector_from(obj.spec.podSelector).matches(labels)
+        for obj in context.target.existing or ()
+    )
+
+
+def _add_separating_policy(context: Context, group: Group, published: Sequence[PublishedPort]) -> None:
+    spec = _new_policy(context, group, "Ingress")
     # The members of a network may be in any namespace, since other projects can join it.
     peers = [_peer(None, {_network_label(name): "true"}) for name in _networks_of(context, group).values()]
-    if has_ingress or not peers:
-        spec.policyTypes.append("Ingress")
-    if has_ingress and peers:
-        # `from` is a keyword in Python.
-        getattr(spec.ingress.add(), "from").extend(
-            [*peers, _peer(SYSTEM, PROXY_LABELS), _peer(SYSTEM, VPN_LABELS)]
-        )
+    getattr(spec.ingress.add(), "from").extend(
+        [*peers, _peer(SYSTEM, PROXY_LABELS), _peer(SYSTEM, VPN_LABELS)]
+    )
     if published:
         rule = spec.ingress.add()
         for protocol, target in sorted({(port.protocol, port.target) for port in published}):
@@ -238,8 +289,3 @@ def _add_policy(
                 last.endPort = target
             else:
                 rule.ports.add(protocol=protocol, port=intstr.of(target))
-    if is_internal(context, group):
-        spec.policyTypes.append("Egress")
-        if peers:
-            spec.egress.add(to=[*peers, _peer(SYSTEM, DNS_LABELS)])
-    context.add(policy, group.leader.path("networks"))

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from orchestra.compose.conversion.container.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.container.substituted import handler_words
 from orchestra.compose.conversion.containers import memory_limit_of
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Member
@@ -48,7 +49,12 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
     if service.get("init"):
         add("init", {"init": True})
     if "healthcheck" in service:
-        add("healthcheck", {"healthcheck": _health_check(service["healthcheck"])})
+        check = _health_check(service["healthcheck"])
+        if "test" in check and check["test"][:1] != ["NONE"]:
+            check["test"] = handler_words(
+                context, member.hidden, check["test"], member.path("healthcheck", "test")
+            )
+        add("healthcheck", {"healthcheck": check})
     if "ulimits" in service:
         add("ulimits", {"ulimits": {name: _ulimit(value) for name, value in service["ulimits"].items()}})
     if "sysctls" in service:

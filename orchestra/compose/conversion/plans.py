@@ -13,6 +13,7 @@ from orchestra.compose.conversion.binds import is_on_every_machine
 from orchestra.compose.conversion.claims import is_deletable_volume
 from orchestra.compose.conversion.context import object_key
 from orchestra.compose.conversion.data.folders import program_of
+from orchestra.compose.conversion.docker_api.details import details_of
 from orchestra.compose.conversion.labels import (
     DATA_LABEL,
     NAMESPACE_LABEL,
@@ -221,13 +222,15 @@ def _used_objects(obj: ApiObject, *, follow_claims: bool = True) -> Iterator[tup
     """Yields the kind and name of each object that a workload or a pod uses, or the volume of a claim."""
     if isinstance(obj, storage.PersistentVolumeClaim) and follow_claims:
         yield "PersistentVolume", obj.spec.volumeName
-    spec = _pod_spec(obj)
-    if spec is None:
+    pod = obj if isinstance(obj, core.Pod) else template_of(obj)
+    if pod is None:
         return
+    spec = pod.spec
     for kind, name in references.volume_and_env_references(core.Pod(spec=spec)):
         yield "Secret" if kind == references.SECRET else "ConfigMap", name
     for volume in spec.volumes:
         yield "PersistentVolumeClaim", volume.volumeSource.persistentVolumeClaim.claimName
+    yield "Secret", details_of(pod).secret
 
 
 def _writes_of(workload: ApiObject) -> set[_Write]:

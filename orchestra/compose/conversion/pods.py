@@ -4,12 +4,14 @@
 """
 
 import math
+import re
 from ipaddress import ip_address
 from typing import Final
 
 from orchestra.compose.conversion.builds import image_name
-from orchestra.compose.conversion.containers import add_variables, env_file_variables, literal
-from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.container.substituted import add_hidden, container_words, hide
+from orchestra.compose.conversion.containers import add_variables, private_variables
+from orchestra.compose.conversion.context import DUMP_KEYS, Context
 from orchestra.compose.conversion.groups import Group, Member, Restart, referenced_service
 from orchestra.compose.conversion.labels import CONTAINERS, ContainerOrigin, dns_name, format_containers
 from orchestra.compose.conversion.networks import shared_networks
@@ -47,12 +49,17 @@ def configure_pod(context: Context, group: Group) -> None:
 
 def _set_metadata(context: Context, group: Group, member: Member) -> None:
     metadata = group.template.metadata
-    # Docker's socket also shows the labels whose keys Kubernetes does not allow, from `add_details`.
-    labels = {k: v for k, v in member.service.get("labels", {}).items() if names.qualified_name(k) is None}
+    # Docker's socket also shows the labels that are left out here, from `add_details`.
+    labels = {
+        key: value
+        for key, value in member.service.get("labels", {}).items()
+        if names.qualified_name(key) is None and context.is_public(member.path("labels"), key)
+    }
     context.add_user_labels(metadata, labels, member.path("labels"))
     for key, value in member.service.get("annotations", {}).items():
         if context.accepts_key(key, member.path("annotations")):
             metadata.annotations[key] = value
+    _hide_dump_command(context, group, member)
     dumping = [
         each
         for each in group.members
@@ -65,6 +72,22 @@ def _set_metadata(context: Context, group: Group, member: Member) -> None:
                 member.path("labels"),
                 f"shares a pod with {dumping[0].name}, so only one of them can have {backups.COMMAND}",
             )
+
+
+def _hide_dump_command(context: Context, group: Group, member: Member) -> None:
+    """Sets a command for backups into which a variable was substituted."""
+    for section, given in (
+        ("labels", member.service.get("labels", {})),
+        ("annotations", member.service.get("annotations", {})),
+    ):
+        for key in DUMP_KEYS:
+            path = member.path(section, key)
+            if not (given.get(key) and context.project.is_substituted(*path)):
+                continue
+            if key == backups.COMMAND and not re.match(r'\s*\[\s*"', given[key]):
+                group.template.metadata.annotations[key] = f'eval "${hide(member.hidden, given[key])}"'
+            else:
+                context.error(path, f"can have a variable only as a shell command in {backups.COMMAND}")
 
 
 def _set_namespaces(context: Context, group: Group, member: Member) -> None:
@@ -175,6 +198,7 @@ def assemble_pod(context: Context, group: Group) -> None:
     early = _early_members(context, group)
     for member in group.members:
         container = member.container
+        add_hidden(context, group, container, member.hidden, member.path())
         _add_pre_start_containers(context, group, member, options)
         if container.lifecycle.stopSignal:
             # Kubernetes accepts a stop signal only in a pod that names its operating system.
@@ -272,11 +296,12 @@ def _add_pre_start_containers(
         name = context.service_names.allocate(
             f"{member.name} {index}", f"{member.name}-pre-start-{index + 1}"
         )
+        hidden: dict[str, bytes] = {}
         step = core.Container(
             name=name,
             image=hook.get("image", member.container.image),
             imagePullPolicy="IfNotPresent" if "image" in hook else member.container.imagePullPolicy,
-            args=[literal(word) for word in hook.get("command") or ()],
+            args=container_words(context, hidden, hook.get("command") or (), (*path, "command")),
             workingDir=hook.get("working_dir", member.service.get("working_dir")),
             volumeMounts=member.container.volumeMounts,
         )
@@ -285,8 +310,10 @@ def _add_pre_start_containers(
         else:
             step.securityContext.seccompProfile.type = "RuntimeDefault"
         variables = {**member.service.get("environment", {}), **hook.get("environment", {})}
-        from_files = env_file_variables(context, member)
-        add_variables(context, group, step, variables, (*path, "environment"), from_files)
+        private = private_variables(context, member)
+        private.update(key for key in variables if context.project.is_substituted(*path, "environment", key))
+        add_variables(context, group, step, variables, (*path, "environment"), private)
+        add_hidden(context, group, step, hidden, path)
         group.template.spec.initContainers.append(step)
         options[name] = ContainerOptions(healthcheck={"test": ["NONE"]})
         user = hook.get("user", "" if "image" in hook else member.service.get("user", ""))

@@ -25,7 +25,7 @@ def set_defaults(context: LoadContext, root: Node, environment: Mapping[str, str
         if node.value is not None or value is None:
             return node
         context.count_against_limits(node.location, characters=len(value))
-        return node.derive(value)
+        return node.substituted(value, f"${path[-1]}")
 
     changes: dict[str, Rewrite] = {
         "build": partial(_with_defaults, {"context": "."}),

@@ -45,7 +45,9 @@ def interpolate_tree(context: LoadContext, node: Node, lookup: Lookup, path: Key
         items = enumerate(node.value)
         return node.derive([interpolate_tree(context, each, lookup, (*path, index)) for index, each in items])
     if isinstance(node.value, str) and "$" in node.value:
-        return node.derive(interpolate(context, node.value, lookup, node.location, path))
+        text = interpolate(context, node.value, lookup, node.location, path)
+        has_variables = text != node.value.replace("$$", "$")
+        return node.substituted(text, node.value) if has_variables else node.derive(text)
     return node
 
 

@@ -6,7 +6,7 @@ steps pass over such a node and leave the message to `schema`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 from orchestra.compose.loading.context import LoadContext
@@ -57,6 +57,10 @@ class Node:
         if isinstance(template, Mapping):
             return Node({key: self.derive(value) for key, value in template.items()}, self.location)
         return Node([self.derive(item) for item in template], self.location)
+
+    def substituted(self, text: str, template: str) -> "Node":
+        """Returns a node for the result of substituting variables into `template`."""
+        return Node(text, replace(self.location, template=template))
 
     def with_members(self, members: Mapping[str, Template]) -> "Node":
         """Returns this mapping with members added or replaced."""

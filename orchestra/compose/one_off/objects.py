@@ -6,7 +6,7 @@ from typing import Final
 
 from orchestra.compose.containers import ONE_OFF_LABEL
 from orchestra.compose.conversion import SERVICE_LABEL, Conversion
-from orchestra.compose.conversion.containers import literal
+from orchestra.compose.conversion.container.substituted import literal
 from orchestra.compose.conversion.context import object_key
 from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.labels import DATA_LABEL
@@ -112,10 +112,6 @@ def one_off_pod(
         options["user"] = overrides.user
     if overrides.working_dir:
         container.workingDir = overrides.working_dir
-    kept = [each for each in container.env if each.name not in overrides.variables]
-    added = [core.EnvVar(name=key, value=literal(value)) for key, value in overrides.variables.items()]
-    del container.env[:]
-    container.env.extend([*kept, *added])
     metadata.annotations[DOCKER_OPTIONS] = format_options(all_options)
     return pod
 

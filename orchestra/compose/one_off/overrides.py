@@ -44,7 +44,7 @@ def with_overrides(
     Raises: ValueError, whose text begins with the flag.
     """
     changes = (overrides.labels, overrides.cap_add, overrides.cap_drop, overrides.volumes, overrides.ports)
-    if not (any(changes) or pod_mates):
+    if not (any(changes) or overrides.variables or pod_mates):
         return project
     model = deepcopy(project.model)
     service = model["services"][name]
@@ -54,6 +54,11 @@ def with_overrides(
         mate.pop("pid", None)
         mate.pop("ipc", None)
     service["labels"] = {**service.get("labels", {}), **overrides.labels}
+    service["environment"] = {**service.get("environment", {}), **overrides.variables}
+    # Like substituted values, those of --env go into a Secret.
+    given = {
+        ("services", name, "environment", key): Location("", template=key) for key in overrides.variables
+    }
     _change_capabilities(service, overrides)
     if overrides.ports:
         service["ports"] = [port for text in overrides.ports for port in _ports_of(text)]
@@ -69,7 +74,9 @@ def with_overrides(
         elif source:
             mount["source"] = _declare_volume(project, model, source)
         service.setdefault("volumes", []).append(mount)
-    return replace(project, model=model, relative_paths=relative_paths)
+    return replace(
+        project, model=model, relative_paths=relative_paths, locations={**project.locations, **given}
+    )
 
 
 def _change_capabilities(service: Service, overrides: Overrides) -> None:

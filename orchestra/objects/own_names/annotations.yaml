@@ -933,6 +933,11 @@ sections:
         The claim stands for a `VOLUME` instruction in the image's Dockerfile, and not for an entry in the
         Compose file.
       see: reference/compose.md#volumes
+    orchestra.dev/compose-internal:
+      where: label of a Pod
+      by: "`orchestra compose`"
+      means: The pod has only `internal` networks, so it resolves no names outside the cluster.
+      see: reference/compose.md#names-and-networks
     orchestra.dev/compose-names:
       where: annotation of a headless Service
       by: "`orchestra compose`"
@@ -946,9 +951,11 @@ sections:
       means: The namespace of the project.
       see: reference/compose.md#names-and-networks
     compose-network.orchestra.dev/:
-      where: label of a Pod
-      by: "`orchestra compose`"
-      means: The pod belongs to this Compose network.
+      where: label of a Pod or a Namespace
+      by: "`orchestra compose`, and you on a Namespace"
+      means: >-
+        The pod belongs to this Compose network. The projects in the namespace may join it although it is
+        `internal`.
       see: reference/compose.md#names-and-networks
       suffix: NETWORK
     orchestra.dev/compose-one-off:

@@ -55,7 +55,7 @@ def _entry(fields: Mapping[str, str], section_form: str) -> Entry:
     if kinds.pop("workload", None) is not None:
         kinds |= dict.fromkeys(WORKLOADS, "")
     # Tools copy the records of Orchestra's commands, as `kubectl expose` does with a pod's labels.
-    is_record = fields["by"].startswith("`") and "you" not in fields["by"]
+    is_record = fields["by"].startswith("`")
     return Entry(
         forms,
         None if is_record or "any object" in where else kinds,

@@ -55,7 +55,10 @@ COMPOSE_FIELD_MANAGER = "orchestra-compose"
 # The node label with the revision of the Docker options that its agent knows. An agent refuses a pod with an
 # option that it does not know. The first revision has no label.
 OPTIONS_REVISION_LABEL = "orchestra.dev/docker-options-revision"
-OPTIONS_REVISION = 2
+OPTIONS_REVISION = 3
+# In the command of a hook or a probe, a word `$(NAME)` stands for the container's variable NAME if that has
+# this prefix. Agents know this since revision 3.
+ARGUMENT_PREFIX = "ORCHESTRA_ARGUMENT_"
 # The folders of a node's CDI specs, in the order of rising priority.
 CDI_FOLDERS = ("/etc/cdi", "/var/run/cdi")
 # The Node annotation that lists the devices in the node's CDI specs, separated by commas.

@@ -230,3 +230,57 @@ async def test_a_tunnel_takes_neither_dns_nor_the_other_services(site, shop):
     halves = "for half in 0.0.0.0/1 128.0.0.0/1; do ip route {} $half dev lo; done"
     script = f"{halves.format('add')} && wget -qO- db/hostname; {halves.format('del')}"
     await until(lambda: shell(shop, "client", script), lambda said: said == "main")
+
+
+VAULT = """
+services:
+  app: {<<: *server, networks: [default, back], x-orchestra: {node: n1}}
+  db:
+    <<: *server
+    hostname: db
+    networks: [back]
+    command: sh -c 'echo "$$0" > /etc/argument; exec httpd -f -h /etc' "${WORD}"
+    healthcheck: {test: [CMD, grep, -qxF, "${WORD}", /etc/argument], interval: 0.2s, retries: 1000}
+    post_start: [{command: [mkdir, "/etc/hook ${WORD}"]}]
+    x-orchestra: {node: n2}
+networks: {back: {internal: true}}
+"""
+OUTSIDE_NAME = """
+apiVersion: v1
+kind: Service
+metadata: {name: outside, namespace: vault}
+spec: {type: ExternalName, externalName: example.org}
+"""
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def vault(site):
+    files = {".env": "WORD='marked $(HOME)'", "outside.yaml": OUTSIDE_NAME}
+    folder = site.project("vault", SERVER + VAULT, files)
+    await folder.type("compose up -d --wait")
+    await folder.type("apply -f outside.yaml")
+    return folder
+
+
+async def test_substituted_words_reach_the_container_and_no_viewer(vault):
+    assert (
+        await shell(vault, "db", "cat /etc/argument; ls -d /etc/hook*")
+        == "marked $(HOME)\n/etc/hook marked $(HOME)"
+    )
+    assert "marked" not in (await vault.type("get pods,replicasets,deployments,events -n vault -o yaml")).out
+
+
+async def test_an_internal_network_is_closed_to_other_pods_and_to_outside_names(site, shop, vault):
+    app, db = [await address_of(site, "vault", name) for name in ("app", "db")]
+    await until(lambda: shell(vault, "app", "timeout 1 wget -qO- db/hostname"), lambda said: said == "db")
+    await shop.type("label pod -n default plain compose-network.orchestra.dev/vault_back=true")
+    reached = await until(
+        lambda: shop.type(f"exec -n default plain -- sh -c '{fetch_all([app, db])}'"), lambda said: said.out
+    )
+    assert "db" not in reached.out.split()
+    await shop.type("label pod -n default plain compose-network.orchestra.dev/vault_back-")
+    assert await resolved(vault, "db", "app") == "app"
+    # The test's network has no resolver, so a forwarded query fails in another way.
+    for name in ("example.org.", "outside.vault.svc.cluster.local."):
+        assert "NXDOMAIN" in await shell(vault, "db", f"nslookup -type=a {name} 2>&1")
+        assert "NXDOMAIN" not in await shell(vault, "app", f"timeout 1 nslookup -type=a {name} 2>&1")

@@ -131,3 +131,13 @@ def test_labels_and_capabilities_override_the_files():
 def test_a_malformed_flag_is_named(flags, problem):
     with pytest.raises(ValueError, match=problem):
         Run(**flags)
+
+
+def test_the_values_of_env_go_into_a_secret():
+    done = Run(variables={"WEBHOOK": "marked"})
+    [secret] = [obj for obj in done.plan.shared if isinstance(obj, core.Secret)]
+    assert dict(secret.data) == {"WEBHOOK": b"marked"}
+    assert [each.secretRef.localObjectReference.name for each in done.container.envFrom] == [
+        secret.metadata.name
+    ]
+    assert b"marked" not in done.plan.pod.SerializeToString()

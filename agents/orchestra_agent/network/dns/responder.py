@@ -205,6 +205,9 @@ class DnsResponder:
         if isinstance(found, DnsAnswer):
             return [], found, set()
         aliases, answer, dependencies = self._look_up_in_zone(question._replace(name=found), max_records, "")
+        if names.client.is_internal and isinstance(answer, DnsQuestion):
+            # A forwarded query would carry data out. With another code, a resolver would end its search.
+            return [], _NXDOMAIN, set()
         if found != question.name:
             aliases.insert(0, alias_record(question.name, found))
         return aliases, answer, dependencies

@@ -26,6 +26,8 @@ class LocalComposePod(NamedTuple):
     namespaces: Sequence[str]
     # The name of its first container, which is also that of its service's headless Service.
     container: str
+    # Whether it has only internal networks.
+    is_internal: bool = False
 
 
 class ComposePods:

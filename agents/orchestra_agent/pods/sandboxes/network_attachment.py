@@ -131,12 +131,13 @@ class NetworkAttachment:
                 self._join_compose_networks(namespaces)
 
     def _join_compose_networks(self, namespaces: list[str]) -> None:
-        from orchestra.objects.network.compose.pods import compose_pod_of
+        from orchestra.objects.network.compose.pods import INTERNAL_LABEL, compose_pod_of
 
         summary = compose_pod_of(self._pod)
         summary.addresses[:] = self.addresses
         summary.shares_node_address = summary.is_stopped = False
-        local = LocalComposePod(summary, namespaces, self._pod.spec.containers[0].name)
+        is_internal = INTERNAL_LABEL in self._pod.metadata.labels
+        local = LocalComposePod(summary, namespaces, self._pod.spec.containers[0].name, is_internal)
         self._pod_network.compose_pods.add_local(local)
         self._pod_network.separator.needed.set()
 

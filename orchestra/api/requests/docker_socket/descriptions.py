@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.compose.containers import ServiceContainer
-from orchestra.compose.conversion.docker_api.details import Details, details_of
+from orchestra.compose.conversion.docker_api.details import Details, details_of, labels_in
 from orchestra.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of, label_value
 from orchestra.objects.network import published_ports
 from orchestra.objects.network.compose.pods import service_of
@@ -29,11 +29,20 @@ def workload_key(labels: Mapping[str, str]) -> tuple[str, str]:
     return labels.get(PROJECT_LABEL, ""), service_of(labels)
 
 
-def describe(container: ServiceContainer, services: Sequence[core.Service]) -> pb.Container:
-    """Returns a container without the details of its image. `services` publish its pod's ports."""
+def describe(
+    container: ServiceContainer, services: Sequence[core.Service], secret: core.Secret | None = None
+) -> pb.Container | None:
+    """Returns a container without the details of its image. `services` publish its pod's ports.
+
+    `secret` is the one that the pod's details name. Without its labels the result is None, since a proxy
+    would serve the container without a middleware that they configure.
+    """
     pod = container.pod
     spec = container.spec
     details = details_of(pod)
+    private = labels_in(secret or core.Secret(), spec.name) if details.secret else {}
+    if private is None:
+        return None
     described = pb.Container(
         id=container_id(pod, spec.name),
         name=_name(container, details),
@@ -42,7 +51,7 @@ def describe(container: ServiceContainer, services: Sequence[core.Service]) -> p
         name_in_pod=spec.name,
         service=container.service,
         hostname=pod.spec.nodeName if pod.spec.hostNetwork else hostname_of(pod, DEFAULT_DOMAIN),
-        labels=_labels(container, details),
+        labels=private | _labels(container, details),
         image_name=container.image,
         image_id=container.status.imageID,
         state=container.state,

@@ -14,9 +14,10 @@ from orchestra.api.requests.docker_socket.descriptions import describe, workload
 from orchestra.api.requests.docker_socket.node_reports import ImageKey, NodeImages, NodeUsage
 from orchestra.base.log import get_logger
 from orchestra.compose.containers import list_containers
+from orchestra.compose.conversion.docker_api.details import details_of
 from orchestra.compose.conversion.labels import PROJECT_LABEL
 from orchestra.control.agents.hub import AgentHub
-from orchestra.objects.kinds import POD, SERVICE
+from orchestra.objects.kinds import POD, SECRET, SERVICE, ApiObject
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.pb import core
 from orchestra.pb import docker_socket_v1_pb2 as pb
@@ -40,6 +41,8 @@ class IndexedContainer(NamedTuple):
     container: pb.Container
     pod: str
     node: str
+    # The Secret from which some of its labels come, or "".
+    secret: str
 
 
 class IndexedNamespace(NamedTuple):
@@ -48,6 +51,8 @@ class IndexedNamespace(NamedTuple):
     # By ID.
     containers: Mapping[str, IndexedContainer]
     size_bytes: int
+    # The containers' values of `secret`, without "".
+    secrets: frozenset[str] = frozenset()
 
 
 class ContainerIndex:
@@ -60,6 +65,7 @@ class ContainerIndex:
         self._images = NodeImages(hub)
         self._pods = hub.informers.of(POD)
         self._services = hub.informers.of(SERVICE)
+        self._secrets = hub.informers.of(SECRET)
         # By namespace, the names of its Compose pods.
         self._pod_names: dict[str, set[str]] = {}
         self._outdated: set[str] = set()
@@ -84,7 +90,8 @@ class ContainerIndex:
         async with self._refreshing:
             if not self._unsubscribe:
                 self._unsubscribe.append(await self._pods.subscribe_time_sliced(self._pod_changed))
-                self._unsubscribe.append(self._services.subscribe(self._service_changed, replays=False))
+                self._unsubscribe.append(self._services.subscribe(self._related_changed, replays=False))
+                self._unsubscribe.append(self._secrets.subscribe(self._related_changed, replays=False))
             if self._incomplete and loop.time() >= self._retry_at:
                 self._outdated |= self._incomplete
             if not self._outdated:
@@ -120,12 +127,18 @@ class ContainerIndex:
             for each in list_containers(pods):
                 await yield_if_due()
                 publishing = services.get(workload_key(each.pod.metadata.labels), [])
+                secret = details_of(each.pod).secret
                 try:
-                    container = describe(each, publishing[:_SERVICES_MAX])
+                    container = describe(
+                        each, publishing[:_SERVICES_MAX], self._secrets.get(namespace, secret)
+                    )
                 except ValueError as error:
                     log.debug("a pod's annotation is no valid text", pod=each.pod.metadata.name, why=error)
                     continue
-                found.append(IndexedContainer(container, each.pod.metadata.name, each.pod.spec.nodeName))
+                if container is not None:
+                    found.append(
+                        IndexedContainer(container, each.pod.metadata.name, each.pod.spec.nodeName, secret)
+                    )
         return found
 
     async def _pods_by_project(self, namespace: str) -> Iterable[list[core.Pod]]:
@@ -158,7 +171,8 @@ class ContainerIndex:
             size += container.ByteSize()
             containers[container.id] = each
         if containers:
-            self.namespaces[namespace] = IndexedNamespace(containers, size)
+            secrets = frozenset(each.secret for each in containers.values() if each.secret)
+            self.namespaces[namespace] = IndexedNamespace(containers, size, secrets)
         else:
             self.namespaces.pop(namespace, None)
 
@@ -175,7 +189,7 @@ class ContainerIndex:
             return
         self._mark(metadata.namespace)
 
-    def _service_changed(self, old: core.Service | None, new: core.Service | None) -> None:
+    def _related_changed(self, old: ApiObject | None, new: ApiObject | None) -> None:
         if (namespace := latest(old, new).metadata.namespace) in self._pod_names:
             self._mark(namespace)
 

@@ -152,7 +152,11 @@ def _visible(
         size += namespaces[name].size_bytes
         if size > _VISIBLE_BYTES_MAX:
             break
-        visible[name] = namespaces[name]
+        found = namespaces[name]
+        if denied := {each for each in found.secrets if not rights.may_read_secret(name, each)}:
+            containers = {key: each for key, each in found.containers.items() if each.secret not in denied}
+            found = found._replace(containers=containers)
+        visible[name] = found
     return visible
 
 

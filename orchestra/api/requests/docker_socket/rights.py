@@ -83,6 +83,9 @@ class SocketRights:
     def may_read_log(self, namespace: str, pod: str) -> bool:
         return self._allows(Attributes("get", "", "pods", namespace, pod, subresource="log"))
 
+    def may_read_secret(self, namespace: str, name: str) -> bool:
+        return self._allows(Attributes("get", "", "secrets", namespace, name))
+
     def _allows(self, attributes: Attributes) -> bool:
         if attributes not in self._decisions:
             try:

@@ -7,14 +7,19 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from orchestra.compose.conversion.context import CONTROLLER_LABELS, Context
+from orchestra.compose.conversion.container.abilities import require_current_nodes
+from orchestra.compose.conversion.context import CONTROLLER_LABELS, DUMP_KEYS, Context
+from orchestra.compose.conversion.files import add_secret
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import PROJECT_LABEL, label_value
+from orchestra.objects import names
 from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX, networks_in
 from orchestra.pb import core
 
-# On a pod: a JSON object with the keys `project`, `networks`, `names` and `labels`, each of them optional.
+# On a pod: a JSON object with the keys `project`, `networks`, `names`, `labels` and `secret`, all optional.
 DETAILS: Final = "orchestra.dev/compose-details"
+# The key of that Secret. It has a JSON object like `labels`, with the labels that contain a variable.
+_SECRET_KEY: Final = "compose-labels.json"
 _CLUSTER_DOMAINS: Final = ("orchestra.dev", "kubernetes.io", "k8s.io")
 # An annotation may be private, so it is taken for a label only if it is meant for a reader of the socket.
 _TOOL_PREFIXES: Final = ("traefik.", "caddy", "homepage.", "dev.dozzle.", "diun.")
@@ -29,6 +34,8 @@ class Details(NamedTuple):
     # The `container_name` and the `labels` of the services that have them, by the name of their container.
     names: Mapping[str, str]
     labels: Mapping[str, Mapping[str, str]]
+    # The name of the Secret with further labels, or "".
+    secret: str
 
 
 def add_details(context: Context, group: Group) -> None:
@@ -36,6 +43,7 @@ def add_details(context: Context, group: Group) -> None:
     metadata = group.template.metadata
     candidates = [each.get("name", key) for key, each in context.project.model.get("networks", {}).items()]
     candidates.append(group.leader.service.get("network_mode", ""))
+    labels, secret = _split_labels(context, group)
     details = {
         "project": "" if context.project_label == context.project.name else context.project.name,
         "networks": [
@@ -48,17 +56,44 @@ def add_details(context: Context, group: Group) -> None:
             for member in group.members
             if "container_name" in member.service
         },
-        "labels": {
-            member.container.name: member.service["labels"]
-            for member in group.members
-            if member.service.get("labels")
-        },
+        "labels": labels,
+        "secret": secret,
     }
     if given := {key: value for key, value in details.items() if value}:
         metadata.annotations[DETAILS] = json.dumps(given, sort_keys=True, separators=(",", ":"))
 
 
-def details_of(pod: core.Pod) -> Details:
+def _split_labels(context: Context, group: Group) -> tuple[dict[str, dict[str, str]], str]:
+    """Returns the public labels of each container that has any labels, and the Secret with the others."""
+    public: dict[str, dict[str, str]] = {}
+    private: dict[str, dict[str, str]] = {}
+    for member in group.members:
+        name = member.container.name
+        path = member.path("labels")
+        for key, value in member.service.get("labels", {}).items():
+            public.setdefault(name, {})
+            if context.is_public(path, key):
+                public[name][key] = value
+            elif key not in DUMP_KEYS:
+                private.setdefault(name, {})[key] = value
+                require_current_nodes(context, path)
+                if names.qualified_name(key) is None and names.label_value(value) is None:
+                    context.info((*path, key), "has a variable, so only Docker's socket shows it")
+    if not private:
+        return public, ""
+    data = {_SECRET_KEY: json.dumps(private, sort_keys=True).encode()}
+    return public, add_secret(context, f"{group.name}-labels", data, group.leader.path("labels"), group.label)
+
+
+def labels_in(secret: core.Secret, container: str) -> dict[str, str] | None:
+    """Returns a container's labels from the Secret of its pod's details, or None if that is damaged."""
+    try:
+        return _texts(json.loads(secret.data.get(_SECRET_KEY, b"")).get(container, {}))
+    except (ValueError, RecursionError, AttributeError, TypeError):
+        return None
+
+
+def details_of(pod: core.Pod | core.PodTemplateSpec) -> Details:
     """Returns the details of a Compose pod. Missing or damaged ones come from its metadata."""
     try:
         return _parse(pod, pod.metadata.annotations.get(DETAILS, "{}"))
@@ -66,7 +101,7 @@ def details_of(pod: core.Pod) -> Details:
         return _parse(pod, "{}")
 
 
-def _parse(pod: core.Pod, text: str) -> Details:
+def _parse(pod: core.Pod | core.PodTemplateSpec, text: str) -> Details:
     given = json.loads(text)
     exact_names = {label_value(name): name for name in map(_text, given.get("networks", ()))}
     if "labels" in given:
@@ -78,6 +113,7 @@ def _parse(pod: core.Pod, text: str) -> Details:
         sorted(exact_names.get(name, name) for name in networks_in(pod.metadata.labels)),
         _texts(given.get("names", {})),
         labels,
+        _text(given.get("secret", "")),
     )
 
 
@@ -90,7 +126,7 @@ def _texts(values: Mapping[object, object]) -> dict[str, str]:
     return {_text(key): _text(value) for key, value in values.items()}
 
 
-def _likely_labels(pod: core.Pod) -> dict[str, str]:
+def _likely_labels(pod: core.Pod | core.PodTemplateSpec) -> dict[str, str]:
     """Undoes `Context.add_user_labels`, for a pod that Orchestra 0.6.0 has deployed."""
     metadata = pod.metadata
     moved = {key: value for key, value in metadata.annotations.items() if key.startswith(_TOOL_PREFIXES)}

@@ -13,6 +13,8 @@ from orchestra.pb import core
 
 # The prefix of a pod's label for each of its networks. The rest stands for the network's name in Docker.
 NETWORK_LABEL_PREFIX: Final = "compose-network.orchestra.dev/"
+# On a pod that has only internal networks. It resolves no names outside the cluster.
+INTERNAL_LABEL: Final = "orchestra.dev/compose-internal"
 # On a pod of `compose run`, and on the objects that are only for that pod: a random id.
 RUN_LABEL: Final = "orchestra.dev/compose-run"
 RUN_PREFIX: Final = "run/"

@@ -2,7 +2,7 @@
 
 from orchestra.api.requests.docker_socket.descriptions import describe, workload_key
 from orchestra.compose.containers import list_containers
-from orchestra.compose.conversion.docker_api.details import DETAILS
+from orchestra.compose.conversion.docker_api.details import DETAILS, details_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.pods.readiness import NODE_NOT_READY
@@ -25,11 +25,15 @@ def described(converted, change=lambda pod: None, replicas=1):
             change(pod)
             pods.append(pod)
     services = [each for each in converted.stored if isinstance(each, core.Service) and publishes_ports(each)]
+    secrets = {each.metadata.name: each for each in converted.stored if isinstance(each, core.Secret)}
     containers = []
     for each in list_containers(pods):
         key = workload_key(each.pod.metadata.labels)
-        containers.append(describe(each, [one for one in services if workload_key(one.spec.selector) == key]))
-    return {each.name: each for each in containers}
+        secret = secrets.get(details_of(each.pod).secret)
+        containers.append(
+            describe(each, [one for one in services if workload_key(one.spec.selector) == key], secret)
+        )
+    return {each.name: each for each in containers if each is not None}
 
 
 def own_labels(container):
@@ -102,3 +106,10 @@ def test_a_container_on_a_lost_node_is_unhealthy():
         pod.status.conditions.add(type="Ready", status="False", reason=NODE_NOT_READY)
 
     assert described(run(service("restart: always")), lose)["shop-app-1"].health == "unhealthy"
+
+
+def test_a_label_with_a_variable_comes_from_the_secret_or_hides_its_container():
+    converted = run(service("labels: {users: 'ann:${HASH}', plain: b}"), files={".env": b"HASH=x"})
+    assert own_labels(described(converted)["shop-app-1"]) == {"users": "ann:x", "plain": "b"}
+    converted.stored[:] = [each for each in converted.stored if not isinstance(each, core.Secret)]
+    assert not described(converted)

@@ -9,6 +9,7 @@ from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network import dns_aliases, published_ports
 from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.labels import labels_of
+from orchestra.objects.selectors import selector_from
 from orchestra.pb import core
 from tests.unit.compose.conversion.converting import Converted, node, run, service
 from tests.unit.objects.traffic import making
@@ -148,14 +149,14 @@ def _isolated(result: Converted) -> dict[str, list[str]]:
 
 def test_policies_only_cut_off_internal_networks() -> None:
     result = run(NETWORKS)
-    assert _isolated(result) == {"db": ["Egress"], "alone": ["Ingress", "Egress"]}
+    assert _isolated(result) == {"db": ["Ingress", "Egress"], "alone": ["Ingress", "Egress"]}
     assert "node" not in result.notes("warning")
 
 
 def test_no_new_policy_opens_a_closed_namespace_and_an_old_one_stays() -> None:
     closed = making.policy("shop/closed", "{podSelector: {}, policyTypes: [Ingress]}")
     assert _isolated(run(NETWORKS, nodes=[], after=[closed])) == _isolated(run(NETWORKS))
-    before = run(NETWORKS, nodes=[_old_node("n1")])
+    before = run(NETWORKS, nodes=[])
     assert _isolated(run(NETWORKS, after=[closed, *before.stored])) == _isolated(before)
     assert _isolated(run(NETWORKS, after=before)) == _isolated(run(NETWORKS))
 
@@ -171,8 +172,8 @@ def test_a_node_that_cannot_separate_projects_is_named_and_not_avoided(
     assert not run(service("network_mode: host"), nodes=[odd]).notes("warning")
 
 
-def test_policies_separate_what_compose_separates_while_a_node_is_old() -> None:
-    result = run(NETWORKS, nodes=[node("n1"), _old_node("n2")])
+def test_policies_separate_what_compose_separates_if_the_nodes_are_unknown() -> None:
+    result = run(NETWORKS, nodes=[])
     policies = {name: each.spec for name, each in result.all("NetworkPolicy").items()}
     allowed = {
         (source, target)
@@ -189,17 +190,51 @@ def test_policies_separate_what_compose_separates_while_a_node_is_old() -> None:
     assert "services.db.ports[0]: is not published, as in Docker" in result.notes("warning")
 
 
-def test_no_policy_keeps_pods_from_nodes_that_cannot_enforce_it() -> None:
-    result = run(NETWORKS, nodes=[node("n1", enforces_policies=False)])
-    assert not result.all("NetworkPolicy")
-    assert "the networks are not separated" in result.notes("warning")
+def test_networks_that_no_node_can_separate_are_refused() -> None:
+    result = run(NETWORKS, nodes=[node("n1", enforces_policies=False)], may_fail=True)
+    assert "cannot be applied: no node filters its pods' traffic" in result.notes("error")
+
+
+def _admitted(result: Converted, namespace: dict[str, str], labels: dict[str, str]) -> bool:
+    """Whether the database's policy admits a pod with these labels, in a namespace with those."""
+    peers = [
+        peer for rule in result.all("NetworkPolicy")["db"].spec.ingress for peer in getattr(rule, "from")
+    ]
+    return any(
+        selector_from(peer.namespaceSelector).matches(namespace)
+        and selector_from(peer.podSelector).matches(labels)
+        for peer in peers
+    )
+
+
+def test_only_the_projects_own_containers_reach_an_internal_network() -> None:
+    result = run(NETWORKS)
+    own, other = ({"kubernetes.io/metadata.name": name} for name in ("shop", "default"))
+    app, proxy = (dict(result.template(name).metadata.labels) for name in ("app", "proxy"))
+    assert _admitted(result, own, app)
+    assert not _admitted(result, own, proxy)
+    assert not _admitted(result, own, {})
+    assert not _admitted(result, other, app)
+    assert _admitted(result, other | {"compose-network.orchestra.dev/shop_back": "true"}, app)
+
+
+@pytest.mark.parametrize(("selector", "is_open"), [("{}", False), ("{matchLabels: {a: b}}", True)])
+def test_an_internal_network_opens_nothing_that_the_user_has_closed(selector: str, is_open: bool) -> None:
+    closed = making.policy("shop/closed", f"{{podSelector: {selector}, policyTypes: [Ingress]}}")
+    spec = run(NETWORKS, after=[closed]).all("NetworkPolicy")["db"].spec
+    assert ("Ingress" in spec.policyTypes, bool(spec.ingress)) == (True, is_open)
+
+
+def test_an_internal_network_waits_for_the_upgrade_of_every_node() -> None:
+    result = run(NETWORKS, nodes=[_old_node("n1")], may_fail=True)
+    assert "db.networks: cannot be protected while the node n1 has an older" in result.notes("error")
 
 
 @pytest.mark.parametrize(
     ("owner_file", "network"), [(NETWORKS, "public"), ("services: {proxy: {image: a}}", "shop_default")]
 )
 def test_projects_on_one_network_find_each_other(owner_file: str, network: str) -> None:
-    owner = run(owner_file, nodes=[_old_node("n1")])
+    owner = run(owner_file, nodes=[])
     guest = run(
         service(f"networks: [{network}]", f"networks: {{{network}: {{external: true}}}}"), project="blog"
     )

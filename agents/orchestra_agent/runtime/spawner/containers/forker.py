@@ -36,6 +36,7 @@ from orchestra_agent.runtime.spawner.state import Serializable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from collections.abc import Mapping
     from typing import ClassVar, Self
 
     from orchestra_agent.runtime.spawner.config import ProcessConfig
@@ -451,6 +452,8 @@ class Forker(Serializable):
                     "image_user": overrides["user"],
                     "named_groups": ":" not in overrides["user"],
                 }
+        if request["streams"] is None:
+            config["argv"] = [_expanded(word, container.environment) for word in config["argv"]]
         if request["detached"]:
             streams = stdio.discarding()
         else:
@@ -529,3 +532,9 @@ class Forker(Serializable):
             os.close(status_w)
         os.set_blocking(status_r, False)
         return pid, status_r
+
+
+def _expanded(word: str, environment: Mapping[str, str]) -> str:
+    """Returns a hook's or a probe's word, or the variable that it names (`isolation.ARGUMENT_PREFIX`)."""
+    is_reference = word.startswith("$(ORCHESTRA_ARGUMENT_") and word.endswith(")")
+    return environment.get(word[2:-1], word) if is_reference else word
