@@ -275,7 +275,8 @@ async def test_a_limited_user_sees_one_namespace_and_only_while_allowed(site, ed
 
     await team.type("create role pods -n shop --verb list --resource pods")
     await team.type("create rolebinding pods -n shop --role pods --user ann")
-    await until(api.names, lambda names: "/database" in names)
+    # A label of shop's `web` has a variable, so it takes the right to read Secrets.
+    assert "/shop-web-1" not in await until(api.names, lambda names: "/database" in names)
     assert "may not read logs" in api.json("/containers/database/logs?stdout=1", 403)["message"]
     await team.type("create rolebinding view -n shop --clusterrole view --user ann")
     with api.open("/containers/database/logs?stdout=1&follow=1") as log, api.open("/events") as events:
