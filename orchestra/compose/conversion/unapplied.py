@@ -132,7 +132,7 @@ def _report_service(context: Context, service: Service, path: KeyPath) -> None:
         is_cached = str(logging.get("options", {}).get("cache-disabled", "false")).lower() in _FALSE
         report = _warn if driver != "none" and is_cached else refuse
         report(
-            context, (*path, "logging"), "the node keeps the container's output, for whoever may read logs"
+            context, (*path, "logging"), "the node keeps the container's output, for `orchestra compose logs`"
         )
 
 

@@ -12,16 +12,17 @@ from typing import Final, NamedTuple
 
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Restart
-from orchestra.compose.conversion.labels import digest
+from orchestra.compose.conversion.labels import SERVICE_LABEL, digest
 from orchestra.compose.conversion.result import ConvertedService
 from orchestra.compose.model.deploy import UpdateConfig
 from orchestra.compose.units import duration_seconds
 from orchestra.objects import intstr
 from orchestra.objects.codec import to_json
+from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.workloads.jobs import REPLACE_INTERRUPTED
-from orchestra.pb import apps, batch
+from orchestra.pb import apps, batch, core
 
 _CONDITIONS: Final = {
     "service_started": start_order.STARTED,
@@ -85,12 +86,43 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
         else:
             workload = apps.Deployment(metadata=metadata, spec=_deployment_spec(group, update))
         workload.spec.selector.matchLabels.update(context.labels(group.label))
+        if _must_forget_revisions(context, group, workload):
+            workload.spec.revisionHistoryLimit = 0
         if "delay" in update and (kind == "DaemonSet" or (kind == "Deployment" and group.replicas > 1)):
             workload.spec.minReadySeconds = math.ceil(duration_seconds(update["delay"]))
     _report_update_config(context, group, kind)
     workload.spec.template.CopyFrom(template)
     context.add(workload, group.leader.path())
     return _Workload(kind, group.name, config_hash)
+
+
+def _must_forget_revisions(
+    context: Context, group: Group, workload: apps.Deployment | apps.StatefulSet | apps.DaemonSet
+) -> bool:
+    """Whether the workload's earlier revisions may show viewers a value that has moved into a Secret."""
+    stored = context.existing(kind_of(workload), group.name)
+    if stored is None:
+        return False
+    before = stored.spec.template
+    after = group.template
+    label = start_order.CONFIG_HASH_LABEL
+    if before.metadata.labels.get(label) == after.metadata.labels[label]:
+        return stored.spec.HasField("revisionHistoryLimit") and not stored.spec.revisionHistoryLimit
+    secrets = [obj for obj, _ in context.objects.values() if isinstance(obj, core.Secret)]
+    secrets = [obj for obj in secrets if obj.metadata.labels.get(SERVICE_LABEL) == group.label]
+    known = {
+        each.metadata.name.rpartition("-")[0]
+        for each in context.own_existing()
+        if isinstance(each, core.Secret)
+    }
+    visible = {
+        each.name
+        for container in (*before.spec.initContainers, *before.spec.containers)
+        for each in container.env
+    }
+    return any(
+        each.metadata.name.rpartition("-")[0] not in known or visible & each.data.keys() for each in secrets
+    )
 
 
 def _kind_of(context: Context, group: Group) -> str:

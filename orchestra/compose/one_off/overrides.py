@@ -56,9 +56,9 @@ def with_overrides(
     service["labels"] = {**service.get("labels", {}), **overrides.labels}
     service["environment"] = {**service.get("environment", {}), **overrides.variables}
     # Like substituted values, those of --env go into a Secret.
-    given = {
-        ("services", name, "environment", key): Location("", template=key) for key in overrides.variables
-    }
+    locations = dict(project.locations)
+    for key in overrides.variables:
+        locations["services", name, "environment", key] = Location("", template=key)
     _change_capabilities(service, overrides)
     if overrides.ports:
         service["ports"] = [port for text in overrides.ports for port in _ports_of(text)]
@@ -74,9 +74,7 @@ def with_overrides(
         elif source:
             mount["source"] = _declare_volume(project, model, source)
         service.setdefault("volumes", []).append(mount)
-    return replace(
-        project, model=model, relative_paths=relative_paths, locations={**project.locations, **given}
-    )
+    return replace(project, model=model, relative_paths=relative_paths, locations=locations)
 
 
 def _change_capabilities(service: Service, overrides: Overrides) -> None:

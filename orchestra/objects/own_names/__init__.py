@@ -1,8 +1,8 @@
 """The names under `orchestra.dev/`: their list, and the check of what a client writes against it.
 
 A name that is misspelled or in the wrong place has no effect, so its writer would rely on a protection that
-does not exist. `usages` finds the names in an object, and loads nothing else. `problems` judges them by the
-`catalog`.
+does not exist. `usages` finds the names in an object, and loads nothing else. `problems` checks them
+against the `catalog`.
 """
 
 from typing import Final

@@ -34,8 +34,10 @@ def check_own_names(context: Context) -> None:
         for key in section:
             if _resembles_extension(key, path):
                 _check_extension(context, section, (*path, key))
-            elif has_names and is_own_key(key) and (why := _problem_of(path, key, str(section[key]))):
-                context.error((*path, key), why)
+            elif has_names and is_own_key(key):
+                why = _problem_of(path, key, str(section[key]))
+                if why:
+                    context.error((*path, key), why)
 
 
 def _sections(value: object, path: KeyPath) -> Iterator[tuple[KeyPath, Mapping[str, object]]]:
@@ -83,7 +85,8 @@ def _problem_of(path: KeyPath, key: str, value: str) -> str:
 
     if advice := _ADVICE.get(key):
         return f"has no effect here: {advice}"
-    if advice := _ADVICE.get(meant := meant_name(key)):
+    meant = meant_name(key)
+    if advice := _ADVICE.get(meant):
         return f'Orchestra has no such name, and "{meant}" has no effect here: {advice}'
     match path[:-1]:
         case ("services", _):

@@ -88,6 +88,18 @@ def test_a_changed_value_replaces_the_pod_and_an_escaped_dollar_is_no_variable()
     assert run(text, files={".env": b"V=other"}, after=first).template("app") != first.template("app")
 
 
+@pytest.mark.parametrize("keys", ["command: [a, %s]", "environment: {TOKEN: a, URL: %s}", "labels: {a: %s}"])
+def test_the_revisions_that_show_a_value_are_dropped_once(keys):
+    def limit_after(before, value, image="app"):
+        text = service(f"restart: always, {keys % value}").replace("image: app", f"image: {image}")
+        result = run(text, files=FILES, after=before)
+        return result, result.manifest("Deployment", "app")["spec"].get("revisionHistoryLimit")
+
+    visible, _ = limit_after((), "marked")
+    moved, limit = limit_after(visible, "$V")
+    assert (limit, limit_after(moved, "$V")[1], limit_after(moved, "$V", "newer")[1]) == (0, 0, None)
+
+
 def test_a_label_stays_if_a_policy_depends_on_it():
     policy = making.policy(
         "shop/closed", "{podSelector: {matchLabels: {tier: marked}}, policyTypes: [Ingress]}"

@@ -5,6 +5,7 @@ from typing import Final
 
 from orchestra.base.errors import Violation, invalid
 from orchestra.objects import kinds
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.own_names import RESTORER
@@ -16,7 +17,7 @@ _REPORTED_MAX: Final = 10
 
 
 class OwnNames(LookupPlugin[ApiObject]):
-    """Checks what a client writes anew.
+    """Checks the names that a client adds.
 
     What is stored stays valid, with a warning: in an update, a rollback and a restore, and in the objects
     that a controller makes from it.
@@ -77,27 +78,24 @@ class OwnNames(LookupPlugin[ApiObject]):
 
     async def _in_revisions(self, request: Request[ApiObject]) -> list[Usage]:
         """Returns the usages in the revisions to which a workload can be rolled back."""
-        workload = request.old
+        from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
+        from orchestra.objects.workloads.revisions import owned_replica_sets
+
+        # Each revision in turn is put into this copy.
+        workload = None if request.old is None else copy_of(request.old)
+        found = []
         if isinstance(workload, kinds.DEPLOYMENT.message):
-            from orchestra.objects.workloads.revisions import owned_replica_sets
-
             sets = await self._lookups.list_uncached(kinds.REPLICA_SET, request.namespace)
-            earlier = [
-                kinds.DEPLOYMENT.message(
-                    metadata={"annotations": each.metadata.annotations}, spec={"template": each.spec.template}
-                )
-                for each in owned_replica_sets(workload, sets)
-            ]
-            return [usage for each in earlier for usage in usages_in(each)]
-        if isinstance(workload, kinds.STATEFUL_SET.message | kinds.DAEMON_SET.message):
-            from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
-
+            for each in owned_replica_sets(workload, sets):
+                workload.metadata.annotations.update(each.metadata.annotations)
+                workload.spec.template.CopyFrom(each.spec.template)
+                found += usages_in(workload)
+        elif isinstance(workload, kinds.STATEFUL_SET.message | kinds.DAEMON_SET.message):
             revisions = await self._lookups.list_uncached(kinds.CONTROLLER_REVISION, request.namespace)
-            templates = filter(None, map(template_in, owned_revisions(workload, revisions)))
-            return [
-                usage for each in templates for usage in usages_in(type(workload)(spec={"template": each}))
-            ]
-        return []
+            for template in filter(None, map(template_in, owned_revisions(workload, revisions))):
+                workload.spec.template.CopyFrom(template)
+                found += usages_in(workload)
+        return found
 
 
 def _placed(usage: Usage) -> Usage:
