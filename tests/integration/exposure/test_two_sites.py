@@ -7,6 +7,7 @@ import contextlib
 import re
 import signal
 from collections.abc import Iterator
+from ipaddress import ip_network
 from typing import NamedTuple
 
 import pytest
@@ -151,6 +152,30 @@ def test_the_owner_opens_and_closes_objects(scene: Scene) -> None:
     }
     listing = agreed_survey(scene).listing
     assert (listing.public_hosts("vm"), listing.public_ports("vm")) == (PUBLIC_HOSTS, PUBLIC_PORTS)
+
+
+def test_a_hand_written_endpoint_at_a_proxy_opens_no_private_name(scene: Scene) -> None:
+    """The endpoint is the Pi's address in its pods' range, which only the Pi's own report names."""
+    gateway = str(ip_network(scene.read("node", "pi")["spec"]["podCIDR"])[1])
+    ports = [{"name": "main", "port": 80, "nodePort": 30006}]
+    relay = applications.node_port("relay", 0, selector={}, ports=ports, ipFamilyPolicy="SingleStack")
+    endpoints = {
+        "apiVersion": "discovery.k8s.io/v1",
+        "kind": "EndpointSlice",
+        "metadata": {"name": "relay", "labels": {"kubernetes.io/service-name": "relay"}},
+        "addressType": "IPv4",
+        "ports": [{"name": "main", "port": 80}],
+        "endpoints": [{"addresses": [gateway]}],
+    }
+    applications.apply(scene, endpoints, relay, applications.node_port("control", 30007))
+    try:
+        control = Attempt(STRANGER, scene.network.address("vm"), "TCP", 30007)
+        relayed = control._replace(port=30006, host="early.home.arpa")
+        at_home = relayed._replace(client=TV, address=scene.network.address("pi"))
+        wait_for_answers(scene.network, {control, at_home}, silent={relayed})
+        assert "default/service/relay" not in read_listing(scene).public_ports("vm")
+    finally:
+        scene.cli("delete", "service/relay", "service/control", "endpointslice/relay")
 
 
 @contextlib.contextmanager
