@@ -6,9 +6,10 @@ nothing, and changes existing objects only with --overwrite. After a failure, th
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Iterable, Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError
+from orchestra.base.versions import release_of
 from orchestra.cli.resources.claim_filling import provision
 from orchestra.cli.resources.volume_tasks import ClaimedVolume
 from orchestra.cli.session import Session
@@ -40,7 +41,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.network.ranges import KUBERNETES, service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import OPTED_OUT, SavedVolume, choice_of, settings_of
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 from orchestra.store.replication.backups.backup import check_backup
 
 
@@ -56,6 +57,7 @@ async def restore_namespace(session: Session, backup: LocalBackup, old_name: str
     sources = SavedSources(session, backup)
     own_sources = [each for each in sources.all if each.namespace == old_name]
     relocation = await Relocation.survey(session, sources, stored, old_name)
+    await _check_exposure_is_kept(session, relocation.nodes)
     folders = FolderRestore(session, sources, relocation)
     await folders.plan(own_sources)
     if folders.failures:
@@ -70,6 +72,17 @@ async def restore_namespace(session: Session, backup: LocalBackup, old_name: str
         default_scope=_default_scope(stored),
     )
     return await _NamespaceRestore(session, folders, stored, old_name, target).run()
+
+
+async def _check_exposure_is_kept(session: Session, nodes: Iterable[core.Node]) -> None:
+    """Raises OrchestraError if the master would give the restored objects the scope of new ones."""
+    if any(place_of(node, is_alone=False).is_public for node in nodes):
+        version = (await session.client.version()).version
+        if release_of(version) < (0, 8):
+            raise OrchestraError(
+                f"the master has version {version}, and would publish what it restores on the public nodes: "
+                "run `orchestra fleet upgrade` first"
+            )
 
 
 def _default_scope(stored: StoredObjects) -> str:
