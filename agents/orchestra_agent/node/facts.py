@@ -297,3 +297,8 @@ def base_environment() -> dict[str, str]:
     # Python buffers 8 KiB when it writes to a log file, which may hold output back for hours.
     found["PYTHONUNBUFFERED"] = "1"
     return found
+
+
+def enforces_selinux() -> bool:
+    enforce = Path("/sys/fs/selinux/enforce")
+    return enforce.exists() and enforce.read_text().strip() == "1"

@@ -6,11 +6,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import ApiError
-from orchestra.base.system import selinux
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.service_accounts import projected_certificates
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
+from orchestra_agent.node.facts import enforces_selinux
 from orchestra_agent.pod_model.lifecycle import events, resize
 from orchestra_agent.pod_model.lifecycle.states import PodState
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
@@ -152,7 +152,7 @@ class PodProvisioner:
             handler = await self._context.runtime_handler(name) if name else ""
         except ApiError as error:
             return f'Failed to create pod sandbox: cannot read RuntimeClass "{name}": {error}'
-        return why_no_sandbox(pod, handler, enforces_selinux=selinux.is_enforcing())
+        return why_no_sandbox(pod, handler, enforces_selinux=enforces_selinux())
 
     def stop_waiting(self) -> None:
         """Makes `open` stop waiting for the node's address, its lease or the pod's devices."""

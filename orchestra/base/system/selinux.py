@@ -16,11 +16,6 @@ _UNCONFINED = "unconfined_t"
 _ENTRYPOINT = "/usr/bin/env"
 
 
-def is_enforcing() -> bool:
-    enforce = Path("/sys/fs/selinux/enforce")
-    return enforce.exists() and enforce.read_text().strip() == "1"
-
-
 def suitable_context(current: str) -> str:
     """Returns the context into which a daemon should move, or "" if it should keep its current one."""
     fields = current.rstrip("\0\n").split(":")

@@ -24,7 +24,7 @@ async def type_secrets(page):
     await page.evaluate(f"window.marker = '{SECRET}'")
     await go(page, "list/-/ConfigMap")
     await page.get_by_role("searchbox").fill(SECRET)
-    await page.wait_for_function("history.state && location.hash.includes('search')")
+    await until(lambda: page.evaluate("history.state && location.hash.includes('search')"))
     await go(page, "create")
     await button(page, "Add a variable").click()
     await page.get_by_label("Value", exact=True).fill(SECRET)
@@ -141,5 +141,5 @@ async def test_a_page_in_the_back_forward_cache_is_empty(site):
         )
         await page.goto(f"http://{site.master}/dashboard/icon.svg")
         assert await page.evaluate("sessionStorage.kept") == ""
-        await page.evaluate("localStorage.clear(); history.back()")
+        await page.evaluate("localStorage.clear(); setTimeout(() => history.back())")
         await expect_clean(page, "Sign in")

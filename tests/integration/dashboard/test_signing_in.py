@@ -10,6 +10,7 @@ import subprocess
 import aiohttp
 import pytest
 from aiohttp import web
+from playwright.async_api import Error as PageError
 from playwright.async_api import expect
 
 from orchestra.hosts.local.addresses import free_ports
@@ -136,7 +137,7 @@ async def test_a_link_of_another_user_replaces_a_session_only_after_confirmation
         # A further link of the same user needs no confirmation.
         token = await page.evaluate(TOKEN)
         await page.goto(await link_to(site.master, other, "default"))
-        await page.wait_for_function(f"(old) => {TOKEN} !== old", arg=token)
+        await until(lambda: page.evaluate(TOKEN), lambda new: new != token, retry_on=PageError)
 
 
 async def test_a_revoked_user_is_signed_out_and_a_pasted_token_signs_in(site):

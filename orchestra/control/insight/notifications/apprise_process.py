@@ -73,7 +73,7 @@ def _falls_back_to_other_server(url: str, settings: Mapping[str, Any]) -> bool:
         return host != "ntfy.sh"
     if settings["schema"].startswith("mailto"):
         return bool(host) and not settings["smtp_host"]
-    return settings["qsd"].get("mode") != "t2bot"
+    return str(settings["qsd"].get("mode")) != "t2bot"
 
 
 def load_service(url: str) -> apprise.NotifyBase | Failure:
