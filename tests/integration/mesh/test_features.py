@@ -115,7 +115,9 @@ def share_an_image(cluster: SitesCluster) -> None:
             break
     else:
         raise AssertionError("the registry has no such layer")
-    cluster.cli("image", "pull", "app:1", "--node=pi2")
+    cluster.cli("image", "pull", "app:1")
+    listed = cluster.cli("image", "ls").splitlines()
+    assert sorted(line.split()[0] for line in listed if "app:1" in line) == ["pi1", "pi2"]
 
 
 def move_a_volume(cluster: SitesCluster) -> None:
