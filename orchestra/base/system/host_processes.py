@@ -102,7 +102,7 @@ def _ancestors(pid: int, process: Process) -> list[Process]:
 
 
 def _read(pid: int | str) -> Process:
-    """Raises: OSError."""
+    """Reads a process from /proc. Raises: OSError."""
     status = _file_of(pid, "status")
     limits = _words_after(b"Max file locks", _file_of(pid, "limits"))
     parent = _words_after(b"PPid:", status)

@@ -23,7 +23,7 @@ class PeerCredentials(NamedTuple):
 
 
 def peer_credentials(connected: socket.socket) -> PeerCredentials:
-    """Raises: OSError."""
+    """Returns the peer of a connected Unix socket. Raises: OSError."""
     pid, uid, _ = _UCRED.unpack(connected.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
     return PeerCredentials(pid, uid)
 
