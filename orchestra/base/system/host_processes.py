@@ -21,6 +21,7 @@ _UNLIMITED: Final = b"unlimited"
 # The soft limit of an agent or another relay. Its children may remove that tag, as the one for a join does.
 _RELAY: Final = b"0"
 _ANCESTORS_MAX: Final = 128
+_OVERFLOW_UID_DEFAULT: Final = 65534
 
 
 class Process(NamedTuple):
@@ -54,27 +55,28 @@ def trusted_uid(connected: socket.socket) -> int | None:
     """
     try:
         pid, uid = peer_credentials(connected)
-        if uid not in (0, os.geteuid()) or _is_unmapped(uid):
+        if uid not in (0, os.geteuid()):
             return None
         peer = _read(pid)
+        if uid != 0 and uid == _overflow_uid():
+            # It may stand for any user without a number in our user namespace. We can signal only our own.
+            os.kill(pid, 0)
         is_trusted = is_host_process(peer, _ancestors(pid, peer), _read("self")) and not _has_exited(
             connected
         )
     except OSError:
-        # The peer has exited, is hidden, or is outside of our PID namespace.
+        # The peer has exited, is another user's, is hidden, or is outside of our PID namespace.
         return None
     return uid if is_trusted else None
 
 
-def _is_unmapped(uid: int) -> bool:
-    """Whether a uid may stand for any user that has no number in our user namespace."""
-    if uid == 0:
-        return False
-    with open("/proc/self/uid_map", "rb") as ranges:
-        if ranges.read().split() == [b"0", b"0", b"4294967295"]:
-            return False
-    with open("/proc/sys/kernel/overflowuid", "rb") as overflow:
-        return uid == int(overflow.read())
+def _overflow_uid() -> int:
+    try:
+        with open("/proc/sys/kernel/overflowuid", "rb") as overflow:
+            return int(overflow.read())
+    except OSError:
+        # A sandbox may hide /proc/sys.
+        return _OVERFLOW_UID_DEFAULT
 
 
 def _ancestors(pid: int, process: Process) -> list[Process]:

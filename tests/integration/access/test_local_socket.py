@@ -148,6 +148,21 @@ async def test_a_caller_that_has_exited_is_nobody():
             assert trusted_uid(connected) is None
 
 
+@needs_root
+async def test_a_master_that_runs_as_nobody_tells_itself_from_users_outside_of_its_user_namespace():
+    program = """
+import ctypes, os, socket, sys
+from orchestra.base.system.host_processes import trusted_uid
+os.setuid(65534)
+assert ctypes.CDLL(None).unshare(0x10000000) == 0  # CLONE_NEWUSER
+print(trusted_uid(socket.socketpair()[0]), trusted_uid(socket.socket(fileno=0)))
+"""
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        said = await asyncio.to_thread(subprocess.check_output, [sys.executable, "-c", program], stdin=theirs)
+    assert said == b"65534 None\n"
+
+
 async def test_a_client_asks_again_after_a_restart_and_ignores_who_has_the_old_name(tmp_path):
     address = f"127.0.0.1:{free_port()}"
     async with Http2Channel(address) as channel:
