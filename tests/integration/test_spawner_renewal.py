@@ -5,6 +5,7 @@ import resource
 import select
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -113,6 +114,42 @@ async def test_containers_run_on_and_their_logs_are_complete(
     finally:
         await second.close(stop=True)
     assert clear_leftovers(data) == 0
+
+
+# Listens once it has read a line, and says so.
+LISTENS = """
+import socket, sys, time
+open(sys.argv[1]).readline()
+server = socket.create_server(("", 0))
+print(server.getsockname()[1], flush=True)
+time.sleep(1000)
+"""
+
+
+async def test_a_port_guard_outlives_an_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def is_admitted(source: str) -> bool:
+        with socket.socket() as client:
+            client.settimeout(0.2)
+            client.bind((source, 0))
+            return not client.connect_ex(("127.0.0.1", int(port)))
+
+    data = tmp_path / "data"
+    os.mkfifo(tmp_path / "go")
+    first = await LocalRuntime.open(data, "host")
+    await first.open_sandbox(SandboxSpec("p", "p"))
+    await first.guard_ports("p", [{"protocol": "", "port": 0, "host": "", "clients": [("7f000001", 32)]}])
+    await start(first, data, "p", [sys.executable, "-c", LISTENS, str(tmp_path / "go")])
+    await first.close(stop=False)
+    newer_version(monkeypatch, tmp_path / "newer")
+    second = await LocalRuntime.open(data, "host")
+    try:
+        assert (await second._client.call("version"))["build"] == launcher.spawner_program()[-1]
+        (tmp_path / "go").write_text("\n")
+        (port,) = await until(lambda: said(data, "p"))
+        await until(lambda: is_admitted("127.0.0.1"))
+        assert not is_admitted("127.0.0.2")
+    finally:
+        await second.close(stop=True)
 
 
 async def test_a_newer_version_that_fails_leaves_the_older_one_running(

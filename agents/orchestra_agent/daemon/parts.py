@@ -54,6 +54,7 @@ from orchestra_agent.pods.managers.allocatable import Allocatable
 from orchestra_agent.pods.managers.evictions import EvictionManager
 from orchestra_agent.pods.managers.lease import NodeLease
 from orchestra_agent.pods.managers.static_pods import StaticPodManager
+from orchestra_agent.pods.messages import NetworkChanged
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.runtime.contract import RecoveredState
 from orchestra_agent.runtime.local import LocalRuntime
@@ -180,6 +181,7 @@ class AgentParts:
         self.network = NodeNetwork(
             settings, runtime, self.address, self.node_port_proxy, self.fallback, listener
         )
+        self.network.policies.unprotected = lambda uid: self.registry.tell_by_uid(uid, NetworkChanged())
         self.network.pods.leader = lambda: self.session.stub
         self.vpn = OnDemand(partial(features.vpn, settings, self.network, self.session.synced))
         self.sites = OnDemand(partial(features.sites, settings, self.session, self.network))

@@ -109,6 +109,7 @@ class NodeNetwork:
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
+        proxy.screen = self.policies.screen
         why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or
         # a rootless agent's namespace has a tunnel (otherwise `tunnel_source` is None).
@@ -355,6 +356,7 @@ class NodeNetwork:
         await self.mesh.configure()
         # The health check endpoints listen on the node's address, which may have changed.
         self.health_ports.move(self._address.value)
+        self._admit_cluster()
         if not self.is_mode_known:
             return
         async with self.layout_lock:
@@ -376,6 +378,7 @@ class NodeNetwork:
             self._switch_fallback(layout)
             # New pods use the layout from here on, so this comes after the network is ready.
             self.pods.layout = layout
+            self._admit_cluster()
             self._setup.has_inherited_pods = False
             if layout != before:
                 # The proxy needs the node's zone to follow the zone hints of EndpointSlices.
@@ -384,6 +387,17 @@ class NodeNetwork:
                 self._proxy.serve_only(self._needs_proxy)
         await self._listener.ranges_changed()
         self._report_condition()
+
+    def _admit_cluster(self) -> None:
+        """Tells the port guards from which addresses the cluster connects."""
+        cluster = self.topology.cluster
+        networks = [self._address.value, *cluster.nodes_without_cidrs]
+        for node in self.topology.nodes.values():
+            networks += (node.address, node.own_address)
+        # Otherwise pods connect from their nodes' addresses, and the ranges may overlap the LAN.
+        if self.pods.layout is not None and not netns.pod_network.is_rootless:
+            networks += cluster.pod_cidrs
+        self.pods.port_guards.set_cluster(self._node, networks)
 
     def _switch_fallback(self, layout: NetworkLayout | None) -> None:
         """Turns the fallback on, unless the nftables rules serve the machine's own network namespace."""

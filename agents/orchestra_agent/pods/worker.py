@@ -15,6 +15,7 @@ from orchestra.aio.actor import MessageActor
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import is_static
@@ -262,12 +263,15 @@ class PodWorker(MessageActor[Message]):
             self._send_soon(events.TimerFired(events.Timer.BACKOFF, message.container, message.run - 1))
 
     def _offer_pod_network(self) -> None:
-        """Lets the state machine move a pod that has started while the node had no pod network."""
+        """Lets the state machine move a pod from the node's network. An unprotected pod moves or fails."""
         if self.state.stage is Stage.RUNNING and self.network.can_move_to_pod_network:
             # A static pod may be what the node needs to reach a master.
             event = events.PodNetworkReady(is_static(self._pod) or self.state.predates_pod_network)
             if pending := self._machine.step(event, self._now()):
                 self._carry_out(pending)
+        if self.state.stage is Stage.RUNNING and self.network.is_unprotected:
+            why = "Pod was stopped: a NetworkPolicy selects it, and its node cannot enforce that"
+            self._carry_out(self._machine.step(events.PodFailed(POLICY_NOT_ENFORCED, why), self._now()))
 
     async def stopped(self) -> None:
         self._stop_background_work()

@@ -188,6 +188,10 @@ class SpawnerClient:
         async def call(self, op: Literal["dns"], **fields: Unpack[requests.DnsRequest]) -> replies.Reply: ...
         @overload
         async def call(
+            self, op: Literal["guard_ports"], **fields: Unpack[requests.GuardPortsRequest]
+        ) -> replies.Reply: ...
+        @overload
+        async def call(
             self, op: Literal["listen"], **fields: Unpack[requests.ListenRequest]
         ) -> replies.Reply: ...
         @overload

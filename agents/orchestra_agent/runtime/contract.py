@@ -19,6 +19,7 @@ from orchestra.base.errors import OrchestraError
 
 if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.protocol.request_parts import (
+        Admission,
         DockerSettings,
         EditSettings,
         ViewSettings,
@@ -420,6 +421,13 @@ class Runtime(Protocol):
 
     async def open_sandbox(self, spec: SandboxSpec) -> None:
         """Creates a pod's sandbox. Does nothing if it is open already."""
+        ...
+
+    async def guard_ports(self, pod: str, admissions: "Sequence[Admission]") -> None:
+        """Admits only these clients to the ports of a pod in the machine's network.
+
+        The first call must precede the pod's containers.
+        """
         ...
 
     async def network_namespace(self, pod: str) -> int:

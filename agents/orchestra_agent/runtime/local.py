@@ -256,6 +256,10 @@ class LocalRuntime:
             user_ids=spec.user_ids,
         )
 
+    async def guard_ports(self, pod: str, admissions: Sequence[request_parts.Admission]) -> None:
+        # A spawner that could not be upgraded refuses the request, so the pod waits.
+        await self._client.call("guard_ports", pod=pod, admissions=admissions)
+
     async def network_namespace(self, pod: str) -> int:
         return (await self._client.call("network", pod=pod))["given"][0]
 

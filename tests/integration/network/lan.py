@@ -4,7 +4,7 @@ import json
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -63,14 +63,22 @@ class Lan(NetnsCluster):
         until(lambda: self.log_of("m"), lambda found: "serving" in found)
         self._join = self.orchestra("m", "token", "create").strip()
 
-    def start_agent(self, machine: str, *flags: str, root: bool = True, equipped: bool = False) -> None:
+    def start_agent(
+        self,
+        machine: str,
+        *flags: str,
+        root: bool = True,
+        equipped: bool = False,
+        through: Sequence[str] = (),
+    ) -> None:
         data = self.directory / machine
         if not root:
             self.directory.chmod(0o755)
             data.mkdir(exist_ok=True)
             os.chown(data, as_nobody.NOBODY, as_nobody.NOBODY)
         own = (f"--name={machine}", f"--master={self._server}", f"--data-dir={data}", f"--join={self._join}")
-        through = () if root else (sys.executable, as_nobody.__file__, *["--equipped"] * equipped)
+        if not root and not through:
+            through = (sys.executable, as_nobody.__file__, *["--equipped"] * equipped)
         self.start(machine, "agent", *own, *flags, through=through)
 
     def orchestra(self, machine: str, *words: str) -> str:

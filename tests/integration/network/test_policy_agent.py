@@ -210,6 +210,7 @@ def test_a_node_that_cannot_enforce_starts_no_selected_pod_and_says_why(tmp_path
         hosts.start("b", *words, through=("env", f"PATH={tmp_path}:{os.environ['PATH']}"))
         until(lambda: condition("b"), lambda found: found.startswith("True"))
         assert "--network=host" in until(lambda: condition("a"), lambda found: found.startswith("False"))
+        hosts.apply(netexec("early", "b"))
         items = [policy("web", "web"), netexec("a", "a"), netexec("b", "b")]
         (tmp_path / "all.json").write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
         hosts.orchestra("m", "apply", "-f", str(tmp_path / "all.json"))
@@ -218,5 +219,6 @@ def test_a_node_that_cannot_enforce_starts_no_selected_pod_and_says_why(tmp_path
         until(lambda: events(hosts, "FailedCreatePodSandBox"), lambda found: why in found)
         assert status("b")["phase"] == "Pending"
         until(lambda: condition("b"), lambda found: found.startswith("False RulesFailed"))
+        becomes(lambda: status("early").get("reason"), "PolicyNotEnforced")
         broken.unlink()
         until(lambda: condition("b"), lambda found: found.startswith("True"))

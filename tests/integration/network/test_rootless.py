@@ -21,7 +21,9 @@ from typing import Any
 import pytest
 
 from orchestra.hosts.local.cluster import free_port
+from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.pb.faults_v1_pb2 import ProbeTarget
+from scripts.harness.network import run_ip
 from tests import images, waiting
 from tests.integration.clusters import PATIENT, patient_client
 from tests.integration.examples import EXAMPLES
@@ -380,22 +382,55 @@ def test_a_pod_with_an_image_does_not_reach_the_laptops_localhost(laptop: Laptop
     assert laptop.sh("other", script) == ""
 
 
+def create(laptop: Laptop, *manifests: dict[str, Any], verb: str = "create") -> None:
+    (laptop.folder / "more.json").write_text(
+        json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})
+    )
+    laptop.orchestra(verb, "-f", str(laptop.folder / "more.json"))
+
+
+def policy(name: str, **spec: Any) -> dict[str, Any]:
+    made = manifest("NetworkPolicy", name, podSelector={"matchLabels": {"app": name}}, **spec)
+    return made | {"apiVersion": "networking.k8s.io/v1"}
+
+
+def test_a_policy_holds_for_other_machines_at_published_ports(laptop: Laptop) -> None:
+    def answers(port: int) -> bool:
+        command = ["ip", "netns", "exec", neighbour, sys.executable, "-c", _FETCH.replace("=5", "=1")]
+        return not subprocess.run(
+            [*command, f"http://192.168.77.1:{port}"], capture_output=True, check=False
+        ).returncode
+
+    neighbour = f"neighbour-{os.getpid()}"
+    run_ip([f"netns add {neighbour}", f"link add lan type veth peer name eth0 netns {neighbour}"])
+    run_ip(["address add 192.168.77.1/28 dev lan", "link set lan up"])
+    run_ip(["address add 192.168.77.2/28 dev eth0", "link set eth0 up"], neighbour)
+    # One node serves the laptop's address, so it reaches one of the pods as that of another node.
+    objects = [
+        pod("shop-1", "n1", NGINX | {"ports": [{"containerPort": 80, "hostPort": 8091, "hostIP": "192.168.77.1"}]}),
+        pod("shop-2", "n2", NGINX),
+        service("shop", 8090, 80, type="LoadBalancer", loadBalancerClass=HOST_PORTS_CLASS),
+    ]
+    try:
+        create(laptop, *objects, policy("shop", ingress=[{"from": [{"ipBlock": {"cidr": "192.168.77.2/32"}}]}]))
+        laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/shop-1", "pod/shop-2")
+        until(lambda: answers(8090) and answers(8091))
+        create(laptop, *objects, policy("shop", ingress=[]), verb="apply")
+        until(lambda: not any(map(answers, (8091, 8090, 8090))))
+        assert fetch("http://192.168.77.1:8091") == WELCOME
+    finally:
+        laptop.orchestra("delete", "-f", str(laptop.folder / "more.json"))
+        run_ip(["link delete lan", f"netns delete {neighbour}"])
+
+
 def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(laptop: Laptop) -> None:
-    def create(*manifests: dict[str, Any]) -> None:
-        (laptop.folder / "more.json").write_text(
-            json.dumps({"apiVersion": "v1", "kind": "List", "items": manifests})
-        )
-        laptop.orchestra("create", "-f", str(laptop.folder / "more.json"))
-
-    def policy(name: str, **spec: Any) -> dict[str, Any]:
-        made = manifest("NetworkPolicy", name, podSelector={"matchLabels": {"app": name}}, **spec)
-        return made | {"apiVersion": "networking.k8s.io/v1"}
-
+    create(laptop, pod("early", "n1", {"command": ["sleep", "1000"]}))
+    laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/early")
     # On most machines, so many elements do not fit an ordinary user's socket at once.
     blocks = [{"ipBlock": {"cidr": f"fd77:{at:x}::/48"}} for at in range(9000)]
     rules = [{"from": [{"podSelector": {"matchLabels": {"app": "other"}}}, *blocks]}]
     server = {"command": ["sh", "-c", "echo closed > index.html; exec python3 -m http.server 8080"]}
-    create(policy("closed", ingress=rules), pod("closed", "n1", server), policy("own"))
+    create(laptop, policy("closed", ingress=rules), pod("closed", "n1", server), policy("early"))
     try:
         ask = f"timeout 1 wget -qO- http://{until(lambda: laptop.pods()['closed']['podIP'])}:8080; true"
         until(lambda: laptop.sh("other", ask), lambda found: found == "closed")
@@ -404,8 +439,12 @@ def test_a_policy_brings_an_own_program_into_the_pod_network_and_holds_there(lap
             lambda: laptop.orchestra("describe", "pod", "closed"),
             lambda found: "from pod default/web-2 (" in found,
         )
-        until(lambda: laptop.orchestra("describe", "pod", "own"), lambda found: "cannot isolate it" in found)
+        until(
+            lambda: laptop.pods()["early"],
+            lambda it: it["phase"] == "Running" and it["podIP"] != it["hostIP"],
+        )
     finally:
+        laptop.orchestra("delete", "pod", "early")
         laptop.orchestra("delete", "-f", str(laptop.folder / "more.json"))
 
 

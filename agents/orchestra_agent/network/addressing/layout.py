@@ -37,6 +37,8 @@ IPTABLES_CHAIN_PREFIX: Final = "ORCHESTRA-"
 # A machine may have rules in both at once.
 IPTABLES_BACKENDS: Final = ("nft", "legacy")
 DNS_PORT: Final = 53
+# The packet mark of the userspace proxy's connections for other machines, to which NetworkPolicies apply.
+RELAYED_MARK: Final = 0x2000
 # The address of Docker's embedded DNS server, which the configuration files of many containers name. Pods
 # with Docker options reach the node's DNS server there.
 DOCKER_DNS: Final = IPv4Address("127.0.0.11")

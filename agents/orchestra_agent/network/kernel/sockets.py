@@ -12,7 +12,7 @@ from collections.abc import Callable
 from orchestra_agent.network.kernel import netns
 
 
-def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.socket:
+def datagram_socket(host: str, port: int, *, connect: bool = False, mark: int = 0) -> socket.socket:
     """Returns a non-blocking UDP socket that is bound, or with `connect` connected, to an IP address.
 
     Raises: OSError, also if `host` is a name.
@@ -22,6 +22,7 @@ def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.so
     socket.inet_pton(family, host)
     sock = netns.socket_towards(host, socket.SOCK_DGRAM)
     try:
+        _set_mark(sock, mark)
         if connect:
             sock.connect((host, port))
         else:
@@ -32,22 +33,30 @@ def datagram_socket(host: str, port: int, *, connect: bool = False) -> socket.so
     return sock
 
 
-async def connect(protocol: Callable[[], asyncio.Protocol], host: str, port: int) -> asyncio.Transport:
+async def connect(
+    protocol: Callable[[], asyncio.Protocol], host: str, port: int, mark: int = 0
+) -> asyncio.Transport:
     """Opens a TCP connection from the network namespace in which `host` can be reached.
 
     Raises: OSError, ValueError, OverflowError.
     """
     loop = asyncio.get_running_loop()
-    if not netns.pod_network.is_internal_address(host):
+    if not mark and not netns.pod_network.is_internal_address(host):
         return (await loop.create_connection(protocol, host, port))[0]
     # asyncio turns off Nagle's algorithm only for a socket that was created with IPPROTO_TCP.
     sock = netns.socket_towards(host, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
+        _set_mark(sock, mark)
         await loop.sock_connect(sock, (host, port))
     except BaseException:
         sock.close()
         raise
     return (await loop.create_connection(protocol, sock=sock))[0]
+
+
+def _set_mark(sock: socket.socket, mark: int) -> None:
+    if mark:
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
 
 
 def bind_error(host: str, port: int, protocol: str) -> int:

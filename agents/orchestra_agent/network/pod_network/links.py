@@ -26,6 +26,7 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.pod_network.loopback_programs import LoopbackExemptions
+from orchestra_agent.network.pod_network.port_guards import PortGuards
 from orchestra_agent.network.policies.gate import PolicyGate
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, ProxyPort
@@ -80,6 +81,7 @@ class PodLinks:
         # Returns the connection to the leader, or None without a session. The agent sets it.
         self.leader: Callable[[], AgentsAsyncStub | None] = lambda: None
         self.policies = PolicyGate()
+        self.port_guards = PortGuards(self._catalog)
         self.compose_pods = self._catalog.compose_pods
         self.separator = OnDemand(self._load_separator)
         self.loopback = LoopbackExemptions(self.rules)
@@ -278,6 +280,7 @@ class PodLinks:
         """Frees the addresses and hostPorts of a pod that has ended. The kernel deletes the pod's link."""
         self.pool.release(uid, time.monotonic())
         self.policies.remove_pod(uid)
+        self.port_guards.remove_pod(uid)
         self._linked.pop(uid, None)
         self.rules.set_extra_frontends(uid, None)
         self.exposure.set_host_ports(uid, None)

@@ -13,7 +13,7 @@ A change *narrows* the table if it may forbid something that was allowed.
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final
 
 from orchestra.aio.actor import Actor
@@ -29,7 +29,7 @@ from orchestra_agent.network.addressing.layout import NetworkLayout
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.policies import flows, installer
-from orchestra_agent.network.policies.catalog import PolicyCatalog
+from orchestra_agent.network.policies.catalog import INGRESS, PodPolicies, PolicyCatalog
 from orchestra_agent.network.policies.drops import DropAggregator
 from orchestra_agent.network.policies.installer import TableInstaller
 from orchestra_agent.network.policies.selected_pods import PodPolicyEntry, SelectedPods
@@ -41,6 +41,8 @@ log = get_logger("agent.policies")
 
 # The shortest and the longest pause before a failed write of the table is retried.
 _RETRY_MS: Final = (200, 30_000)
+# After this many failures in a row, which take some seconds, the pods whose policies are missing are stopped.
+_FAILURES_MAX: Final = 6
 # The table outlasts the node's last policy by this time, because creating it again would delay a pod's start.
 _UNUSED_S: Final = 60.0
 # Groups are saved at most this often. They can change with every pod of the cluster, and saving each change
@@ -65,7 +67,7 @@ class Enforcer(Actor):
     `inherited` names the tables from before the agent's restart. They may be newer than the policies on disk,
     so they stay in force until a master has sent the current policies. `save(encode)` writes the bytes that
     `encode()` returns to disk, for `restore`. `record` records an Event about a pod, and `changed` is called
-    when `error` has changed.
+    when `error` has changed. `unprotected` is called with the uid of each pod that `is_unprotected`.
     """
 
     def __init__(
@@ -74,15 +76,20 @@ class Enforcer(Actor):
         save: Callable[[Callable[[], bytes]], None],
         record: Callable[[core.Pod, RecordEvent], None],
         changed: Callable[[], None],
+        unprotected: Callable[[str], Awaitable[None]],
     ) -> None:
         self._inherited = inherited
         self._save = save
         self._record = record
         self._changed = changed
+        self._unprotected = unprotected
         self._catalog = PolicyCatalog()
         self.pods = SelectedPods(self._catalog)
         # Why the last transaction failed; "" if it succeeded.
         self.error = ""
+        self._failures = 0
+        # By the pod's uid, the policies that the kernel had after the last successful transaction.
+        self._in_force: dict[str, PodPolicies] = {}
         self._layout: NetworkLayout | None = None
         # The netlink connection for changing the table and its nftables sets, opened at first use.
         self._sets: SetsConnection | None = None
@@ -124,6 +131,8 @@ class Enforcer(Actor):
     def apply(self, orders: Sequence[wire.Order], *, is_snapshot: bool) -> None:
         """Applies the master's updates of policies and groups. A snapshot lists all of them."""
         version = self._catalog.version
+        if self._relies_on_inherited:
+            self._in_force = self._selected_policies()
         self._catalog.apply(orders, is_snapshot=is_snapshot)
         if is_snapshot and not self._is_current:
             self._inherited = ()
@@ -195,6 +204,23 @@ class Enforcer(Actor):
         if why:
             raise OSError(f"the pod's network policies cannot be installed: {why}")
 
+    def _selected_policies(self) -> dict[str, PodPolicies]:
+        return {entry.pod.metadata.uid: policies for entry, policies in self.pods.all_selected()}
+
+    def is_unprotected(self, uid: str) -> bool:
+        """Whether policies select a pod, and the node cannot put them into force."""
+        entry = self.pods.selected(uid)
+        if entry is None or entry.is_pinned:
+            return False
+        is_missing = self._failures >= _FAILURES_MAX and self._in_force.get(uid) != entry.policies
+        return entry.number == 0 or is_missing
+
+    def admits(self, number: int, client: str, protocol: int, port: int) -> bool:
+        """Whether the policies of the pod with this number allow a connection from a client."""
+        if self._installer is not None:
+            return self._installer.model.allows(number, INGRESS, client, protocol, port)
+        return all(entry.number != number for entry, _ in self.pods.all_selected())
+
     # -- the table ---------------------------------------------------------------------------------
 
     async def sync(self) -> None:
@@ -202,8 +228,12 @@ class Enforcer(Actor):
         async with self._working:
             before = self.error
             if self._layout is not None and not self._relies_on_inherited:
+                wanted = self._selected_policies()
                 self.error = await self._write_table(self._layout)
-            self._warn_of_unenforced_pods()
+                self._failures = self._failures + 1 if self.error else 0
+                if not self.error:
+                    self._in_force = wanted
+            self._warn_of_refused_pods()
         if self.error:
             self._wake.set()
         if self.error != before:
@@ -274,17 +304,11 @@ class Enforcer(Actor):
         """Returns a message if a pod's policies are too large for the table, or else ""."""
         return self._installer.model.refusals.get(entry.number or 0, "") if self._installer else ""
 
-    def _warn_of_unenforced_pods(self) -> None:
-        """Records an Event for each pod whose policies cannot be enforced or cannot be installed."""
+    def _warn_of_refused_pods(self) -> None:
+        """Records an Event for each pod whose policies are too large."""
         for entry, _ in self.pods.all_selected():
             warning = ""
-            # On a node without any pod network, the leader records this warning instead.
-            if entry.number == 0 and self._layout is not None:
-                warning = (
-                    "a NetworkPolicy selects the pod, but cannot isolate it: "
-                    "the pod has started in its node's network. Replace the pod"
-                )
-            elif why := self._refusal(entry):
+            if why := self._refusal(entry):
                 warning = f"the pod's network policies allow nothing, because they cannot be installed: {why}"
             if warning and warning != entry.warning:
                 self._record(entry.pod, RecordEvent("Warning", POLICY_NOT_ENFORCED, warning, container=""))
@@ -323,7 +347,10 @@ class Enforcer(Actor):
                     log.warning("the network policies' table is gone or changed: making a new one")
                     self._was_modified = True
                     self._relies_on_inherited = False
+                    self._in_force = {}
                 await self.sync()
+                for uid in list(filter(self.is_unprotected, self._selected_policies())):
+                    await self._unprotected(uid)
                 if self.error:
                     await asyncio.sleep(backoff.next_ms() / 1000)
                 else:

@@ -3,7 +3,8 @@
 The enforcer starts with the node's first policy.
 """
 
-from collections.abc import Callable, Collection
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import Factory, OnDemand
@@ -11,7 +12,10 @@ from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.addressing.ipam import pod_number_of
-from orchestra_agent.network.addressing.layout import NetworkLayout
+from orchestra_agent.network.addressing.layout import RELAYED_MARK, NetworkLayout
+from orchestra_agent.network.services.endpoints import Address
+from orchestra_agent.network.services.frontends import PROTOCOL_NUMBERS, parse_ip
+from orchestra_agent.node.address import is_assigned
 from orchestra_agent.pod_model.lifecycle.instructions import RecordEvent
 
 if TYPE_CHECKING:
@@ -28,6 +32,8 @@ class PolicyGate:
         self.save: Callable[[Callable[[], bytes]], None] = lambda _: None
         self.record: Callable[[core.Pod, RecordEvent], None] = lambda _pod, _event: None
         self.changed: Callable[[], None] = lambda: None
+        # Called with the uid of a pod that `is_unprotected`.
+        self.unprotected: Callable[[str], Awaitable[None]] = lambda _: asyncio.sleep(0)
         # Each pod by uid, with its primary IP address, which is None until it is known. Pods that ask for
         # `hostNetwork` are not tracked. The address is "" for any other pod that gets no network namespace of
         # its own, for example on a node without a pod network.
@@ -122,6 +128,30 @@ class PolicyGate:
         """Whether a policy selects a pod."""
         return self.enforcer.actor is not None and self.enforcer.actor.pods.selected(uid) is not None
 
+    def is_unprotected(self, uid: str) -> bool:
+        """Whether policies select a pod, and the node cannot put them into force."""
+        return self.enforcer.actor is not None and self.enforcer.actor.is_unprotected(uid)
+
+    def screen(self, client: str, endpoint: Address, protocol: str) -> int | None:
+        """Applies the policies to a client of the userspace proxy, whose connections count as the node's.
+
+        Returns None to refuse the client, and otherwise the packet mark for the proxy's connection, or 0.
+        """
+        layout = self._layout
+        ip = parse_ip(endpoint.host)
+        if layout is None or ip is None or not any(ip in each.cluster_cidr for each in layout.families):
+            return 0
+        if client.startswith("127.") or is_assigned(client):
+            return 0
+        number = pod_number_of(layout, endpoint.host)
+        if not number:
+            # The nodes of a local cluster share a network namespace, so each takes the others for itself.
+            return RELAYED_MARK if layout.address.is_loopback else 0
+        enforcer = self.enforcer.actor
+        if enforcer is None or enforcer.admits(number, client, PROTOCOL_NUMBERS[protocol], endpoint.port):
+            return 0
+        return None
+
     def selects_differently(self, one: core.Pod, other: core.Pod) -> bool:
         """Whether different policies may apply to two pods."""
         return self.enforcer.actor is not None and self.enforcer.actor.selects_differently(one, other)
@@ -153,7 +183,7 @@ class PolicyGate:
         from orchestra_agent.network.policies.enforcer import Enforcer
 
         async def create() -> Enforcer:
-            enforcer = Enforcer(self._inherited, self.save, self.record, self.changed)
+            enforcer = Enforcer(self._inherited, self.save, self.record, self.changed, self.unprotected)
             await enforcer.use(self._layout)
             self._set_all(enforcer)
             return enforcer

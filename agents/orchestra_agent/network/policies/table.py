@@ -26,7 +26,7 @@ import sys
 from ipaddress import ip_address
 from typing import Final, NamedTuple
 
-from orchestra_agent.network.addressing.layout import DNS_PORT, FamilyRanges, NetworkLayout
+from orchestra_agent.network.addressing.layout import DNS_PORT, RELAYED_MARK, FamilyRanges, NetworkLayout
 from orchestra_agent.network.netfilter.base_rules import PROTOCOL_NAMES, family_keyword
 from orchestra_agent.network.policies.catalog import DIRECTIONS, EGRESS, INGRESS
 
@@ -236,6 +236,7 @@ def _entry_chains(layout: NetworkLayout) -> str:
         ct state established,related accept
         jump screen
         {_lines(*map(_from_proxy, layout.families))}
+        meta iif 0 meta mark & {RELAYED_MARK:#x} != 0 goto arriving
         meta iif 0 accept
         {_lines(*_host_namespace_rules(layout))}
         iifname . oifname @hairpins accept

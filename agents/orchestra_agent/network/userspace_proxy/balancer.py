@@ -9,7 +9,7 @@ Source: M. Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing"
 import asyncio
 import random
 from collections import Counter, OrderedDict
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import TYPE_CHECKING
 
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
@@ -26,6 +26,11 @@ _CLIENTS_MAX = 10_000
 def _weighted_addresses(route: ProxyRoute) -> list[Address]:
     """Lists an endpoint of weight N as N equal addresses, so that a failed attempt rules all of them out."""
     return sorted(Address(each.host, each.port) if each.share else each for each in route.addresses)
+
+
+# Takes a client's IP address, an endpoint and a protocol. Returns None if NetworkPolicies forbid the
+# connection, and otherwise its packet mark, or 0.
+Screen = Callable[[str, Address, str], int | None]
 
 
 class PortBalancer:

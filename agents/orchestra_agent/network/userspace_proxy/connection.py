@@ -14,7 +14,7 @@ from typing import Final, Protocol, cast
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
 from orchestra_agent.network.kernel.sockets import connect
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
-from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer, Screen
 from orchestra_agent.network.userspace_proxy.unhealthy import UNREACHABLE, UnhealthyEndpoints
 
 # How long a client waits for an endpoint to appear, or to recover after all have failed.
@@ -151,6 +151,7 @@ class ConnectionRegistry(Protocol):
 
     # The endpoints that have failed to accept a connection. The balancer chooses them last.
     unhealthy: UnhealthyEndpoints
+    screen: Screen
 
     def is_forbidden(self, route: ProxyRoute, client: str) -> bool:
         """Whether the client with this IP address may not use a route."""
@@ -243,13 +244,16 @@ class ProxiedConnection:
                 tried.clear()
                 continue
             tried.add(address)
+            mark = self._proxy.screen(client_ip, address, "TCP")
+            if mark is None:
+                continue
             has_untried = self._balancer.has_untried(tried)
-            backend = await self._dial(address, _SHORT_CONNECT_S if has_untried else _CONNECT_TIMEOUT_S)
+            backend = await self._dial(address, _SHORT_CONNECT_S if has_untried else _CONNECT_TIMEOUT_S, mark)
             if backend is not None:
                 self._join(backend, address, transport)
                 return
 
-    async def _dial(self, address: Address, timeout_s: float) -> _Backend | None:
+    async def _dial(self, address: Address, timeout_s: float, mark: int = 0) -> _Backend | None:
         """Connects to an endpoint. Returns None if it refuses, does not accept in time, or is removed."""
         backend = _Backend(self)
         # The balancer counts the connection before it is open, so that clients that arrive at once do not all
@@ -258,7 +262,7 @@ class ProxiedConnection:
         self._unanswered = address
         try:
             async with asyncio.timeout(timeout_s):
-                await connect(lambda: backend, address.host, address.port)
+                await connect(lambda: backend, address.host, address.port, mark)
         except (OSError, ValueError, OverflowError) as error:
             # ValueError and OverflowError: the EndpointSlice has an invalid address or port.
             self._release(address)

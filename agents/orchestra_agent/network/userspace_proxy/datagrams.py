@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra_agent.network.kernel.sockets import datagram_socket
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
-from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer, Screen
 
 log = get_logger("agent.proxy")
 
@@ -81,7 +81,9 @@ class DatagramPort:
         flows: FlowTable,
         hold: Callable[[PortBalancer, int, Send], bool],
         is_forbidden: Callable[[ProxyRoute, str], bool],
+        screen: Screen,
     ) -> None:
+        self._screen = screen
         self._is_forbidden = is_forbidden
         self.socket = bound
         self.flows = flows
@@ -127,7 +129,10 @@ class DatagramPort:
             # endpoint's last reply could still arrive.
             flow.close()
         endpoint = balancer.choose(client[0], tried=set(), now=asyncio.get_running_loop().time())
-        return None if endpoint is None else _Flow(self, client, balancer, endpoint)
+        if endpoint is None:
+            return None
+        mark = self._screen(client[0], endpoint, "UDP")
+        return None if mark is None else _Flow(self, client, balancer, endpoint, mark)
 
     def close(self) -> None:
         """Closes the socket and its flows."""
@@ -142,7 +147,7 @@ class _Flow:
     """One client's socket towards one endpoint. It is in `port.clients` from its creation until `close`."""
 
     def __init__(
-        self, port: DatagramPort, client: _SocketAddress, balancer: PortBalancer, endpoint: Address
+        self, port: DatagramPort, client: _SocketAddress, balancer: PortBalancer, endpoint: Address, mark: int
     ) -> None:
         if endpoint.host.startswith("127."):
             # A server bound to 0.0.0.0 replies from 127.0.0.1, even to a datagram for 127.0.0.2. A socket
@@ -150,7 +155,7 @@ class _Flow:
             self._socket = datagram_socket("127.0.0.1", port=0)
             self._socket.setsockopt(socket.IPPROTO_IP, _IP_RECVERR, 1)
         else:
-            self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True)
+            self._socket = datagram_socket(endpoint.host, endpoint.port, connect=True, mark=mark)
         self.endpoint = endpoint
         # Whether the flow has ended because nothing listens at the endpoint. The code that holds datagrams
         # until a pod has started reads this, to learn that the pod does not listen yet.

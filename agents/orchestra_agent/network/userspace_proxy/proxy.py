@@ -32,7 +32,7 @@ from orchestra_agent.network.services.endpoints import (
     routes_of,
 )
 from orchestra_agent.network.services.privacy import ServicePrivacy
-from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
+from orchestra_agent.network.userspace_proxy.balancer import PortBalancer, Screen
 from orchestra_agent.network.userspace_proxy.datagrams import DatagramPort, FlowTable, Send
 from orchestra_agent.network.userspace_proxy.listeners import NodePortListeners
 from orchestra_agent.network.userspace_proxy.unhealthy import UnhealthyEndpoints
@@ -89,6 +89,7 @@ class NodePortProxy:
         # Called with a Service, a port that cannot be bound, and the reason. Once the port has been bound, it
         # is called again with the reason "".
         self.on_port: Callable[[core.Service, int, str], None] = lambda service, port, why: None
+        self.screen: Screen = lambda client, endpoint, protocol: 0
         self._serves: Callable[[core.Service], bool] = lambda service: True
         self._router: Callable[[ServiceKey], list[ProxyRoute]] | None = None
         self._waker: ServiceWaker | None = None
@@ -313,7 +314,12 @@ class NodePortProxy:
     def _receive(self, place: ProxyPort, bound: socket.socket) -> DatagramPort:
         """Returns the object that serves a newly bound UDP socket."""
         return DatagramPort(
-            bound, lambda: self._balancers.get(place), self._flows, self._hold_datagram, self.is_forbidden
+            bound,
+            lambda: self._balancers.get(place),
+            self._flows,
+            self._hold_datagram,
+            self.is_forbidden,
+            self.screen,
         )
 
     def is_forbidden(self, route: ProxyRoute, client: str) -> bool:

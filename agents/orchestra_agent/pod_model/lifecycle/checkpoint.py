@@ -65,7 +65,13 @@ _OPTIONAL_ATTRIBUTES = (
     "stop_reason", "used_restarts", "wants_freeze",
 )  # fmt: skip
 # Likewise for PodState.
-_OPTIONAL_POD_ATTRIBUTES = ("allocated", "applied", "predates_pod_network", "replaces_sandbox")
+_OPTIONAL_POD_ATTRIBUTES = (
+    "allocated",
+    "applied",
+    "has_port_guard",
+    "predates_pod_network",
+    "replaces_sandbox",
+)
 # The types of nearly all values. They are tested first, because every event of a pod saves a checkpoint.
 _JSON_TYPES = frozenset((type(None), bool, int, str))
 # The dataclasses that a state contains, by the class name under which the values of their fields are stored.

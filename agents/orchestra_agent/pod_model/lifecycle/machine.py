@@ -347,7 +347,7 @@ class PodMachine:
         runs_forever = all(each.plan.restart_policy == "Always" for each in pod.app_containers)
         if not is_failing and (event.only_if_failing or not runs_forever):
             return
-        message = "The node has a pod network now: the pod restarts with an address of its own"
+        message = "The pod restarts in the node's pod network, with an address of its own"
         self._output.append(RecordEvent("Normal", "SandboxChanged", message, container=""))
         pod.stage = Stage.RESTARTING
         pod.replaces_sandbox = True

@@ -289,6 +289,8 @@ class PodState:
         # Whether a NetworkPolicy selected the pod when the node admitted it. Such a pod is rejected unless it
         # gets a network namespace of its own, in which the policy can be enforced.
         self.selected_by_policy = False
+        # Whether the pod's sandbox has a port guard.
+        self.has_port_guard = False
         # Whether a pod in stage RESTARTING moves from the node's network to a new sandbox in the pod network.
         self.replaces_sandbox = False
         # Whether a release without any pod network has started the pod, which may thus rely on the node's.

@@ -24,7 +24,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.linux.netlink import SOCK_DIAG, Netlink
 from orchestra.objects.copying import copy_of
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS, why_own_network
-from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, network_identity
+from orchestra.objects.pods.network import HOST, POLICY_NOT_ENFORCED, network_identity
 from orchestra.objects.pods.start_order import DEPENDS_ON, PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
@@ -32,6 +32,7 @@ from orchestra_agent.network.addressing.ipam import ComposePod, NoFreeAddress, p
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
+from orchestra_agent.network.pod_network.port_guards import Enforce
 from orchestra_agent.network.services.catalog import LocalComposePod
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
@@ -115,12 +116,36 @@ class NetworkAttachment:
             self._pod_network.exposure.set_pod(pod)
         if not self._is_released:
             self._register_compose_service(pod)
+            self._pod = pod
+            self._register_port_guard()
 
     def _register_compose_service(self, pod: core.Pod) -> None:
         meta = pod.metadata
         if service := meta.labels.get(SERVICE_LABEL):
             compose_pod = ComposePod(f"{meta.namespace}/{service}", network_identity(pod))
             self._pod_network.pool.set_compose_pod(self._uid, compose_pod)
+
+    def _register_port_guard(self) -> None:
+        if self._state.has_port_guard:
+            self._pod_network.port_guards.set_pod(self._pod, self._enforce)
+
+    @property
+    def needs_port_guard(self) -> bool:
+        """Whether the pod is in the machine's network although neither it nor its node has asked for that."""
+        is_chosen = self._pod.spec.hostNetwork or self._context.settings.network == HOST
+        return self.is_in_machine_network and not is_chosen
+
+    async def guard_ports(self) -> None:
+        """Closes the unpublished ports of a new sandbox to other machines. Raises: RuntimeFailure."""
+        self._pod_network.port_guards.remove_pod(self._uid)
+        self._state.has_port_guard = False
+        if self.needs_port_guard:
+            await self._pod_network.port_guards.add_pod(self._pod, self._enforce)
+            self._state.has_port_guard = True
+
+    @property
+    def _enforce(self) -> Enforce:
+        return partial(self._context.runtime.guard_ports, self._uid)
 
     def _register_address(self) -> None:
         self._policies.set_pod_address(self._uid, self.addresses[0] if self.has_own_namespace else "")
@@ -196,7 +221,7 @@ class NetworkAttachment:
         return (
             self._pod_network.layout is not None
             and not self._pod.spec.hostNetwork
-            and not self._stays_on_node_network
+            and (not self._stays_on_node_network or self._is_selected_by_policy)
         )
 
     @property
@@ -206,16 +231,22 @@ class NetworkAttachment:
 
     @property
     def can_move_to_pod_network(self) -> bool:
-        """Whether the pod shares the node's network only because there was no pod network when it started."""
+        """Whether the pod shares the node's network, but would no longer if it started at this moment."""
         # On a rootless node, `choose_network` has decided, and the fallback goes on serving such a pod.
-        return (
-            not self.has_own_namespace and self.can_have_own_namespace and not netns.pod_network.is_rootless
-        )
+        may_move = self.is_unprotected or not netns.pod_network.is_rootless
+        return not self.has_own_namespace and self.can_have_own_namespace and may_move
+
+    @property
+    def is_unprotected(self) -> bool:
+        """Whether NetworkPolicies select the pod, and are not enforced."""
+        return self._policies.is_unprotected(self._uid)
 
     async def move_to_pod_network(self) -> events.PodFailed | None:
         """Trades the ports of the node for addresses, once the sandbox is closed. Returns like `reserve`."""
         release_ports(self._reserved_ports, self._context.ports)
         self._reserved_ports = {}
+        self._pod_network.port_guards.remove_pod(self._uid)
+        self._state.has_port_guard = False
         return await self.reserve()
 
     @property
@@ -247,7 +278,7 @@ class NetworkAttachment:
             for reference in {each.image for each in (*spec.initContainers, *spec.containers) if each.image}:
                 if not await images.is_pushed_folder(reference):
                     return
-        self._stays_on_node_network = not self._is_selected_by_policy
+        self._stays_on_node_network = True
 
     @property
     def _is_selected_by_policy(self) -> bool:
@@ -311,6 +342,7 @@ class NetworkAttachment:
         if self._state.stage is Stage.CLOSED:
             return
         self._reserved_ports = self.ports
+        self._register_port_guard()
         host_namespace = self._pod_network.host_namespace
         if self.is_in_host_namespace and host_namespace is not None:
             host_namespace.add_pod(self._uid, ports_in_manifest(self._pod), self._open_namespace)

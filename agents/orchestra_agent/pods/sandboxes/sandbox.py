@@ -155,6 +155,7 @@ class PodSandbox:
             await network.close_private_ports()
         with OPERATIONS.runtime("run_podsandbox"):
             await runtime.open_sandbox(spec)
+        await network.guard_ports()
         if network.is_in_machine_network:
             await self._context.write_service_names(self.pod)
         else:

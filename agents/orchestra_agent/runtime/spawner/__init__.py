@@ -16,6 +16,7 @@ import fails at once. Start reading at `protocol`, then `server.daemon`, `contai
 #     containers      pod sandboxes, and the start of containers and commands
 #     filesystem      root file systems and volume mounts
 #     isolation       namespaces, users, capabilities and seccomp
+#     port_guard      closes the ports of pods that share the machine's network
 #     control_groups  cgroups: limits, usage and device access
 #     linux           system calls and /proc; the agent imports this package too
 #     protocol        the types of the messages between the agent and the spawner, only for type checking

@@ -48,6 +48,8 @@ class SpawnerDecisions(TypedDict):
     # second child builds it. In that child, this is the socket through which it sends the finished mount
     # namespace to PID 1. Otherwise -1.
     hand_over_fd: int
+    # The socket through which the child sends its seccomp listener to the pod's port guard, or -1.
+    port_guard_fd: int
 
 
 class ProcessConfig(ReceivedStart, SpawnerDecisions):

@@ -44,7 +44,7 @@ _SECURITY: request_parts.SecuritySettings = {
 _DECISIONS: SpawnerDecisions = {
     "seccomp_filter": b"", "cgroup_view": ((), False), "cgroup_files": (), "cgroup": "",
     "cgroup_namespace_fd": -1, "no_devices_in_volumes": False, "spawner_proc": "", "own_terminal": False,
-    "hand_over_fd": -1,
+    "hand_over_fd": -1, "port_guard_fd": -1,
 }  # fmt: skip
 
 

@@ -20,6 +20,7 @@ from orchestra.objects.network.ranges import ENCRYPTION, KUBERNETES, ranges_of, 
 from orchestra.objects.network.sites import ALL, DEFAULT_SITE, SITE_LABEL, SITES, is_public
 from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
+    HOST,
     NETWORK_LABEL,
     VXLAN,
     ZONE_LABEL,
@@ -58,11 +59,22 @@ def answers_probes(node: core.Node) -> bool:
     return is_ready and not is_old and gives_pods_addresses(node)
 
 
+def _address_of(node: core.Node) -> str:
+    return next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
+
+
+def _address_without_cidrs(node: core.Node | None) -> str:
+    """Returns the address of a node that asks for no pod CIDRs, and "" for any other."""
+    if node is None or node.spec.podCIDRs or node.metadata.labels.get(NETWORK_LABEL) != HOST:
+        return ""
+    return _address_of(node)
+
+
 def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.OrderedObject:
     labels = node.metadata.labels
     network = agent.NodeNetwork(
         name=node.metadata.name,
-        address=next((each.address for each in node.status.addresses if each.type == "InternalIP"), ""),
+        address=_address_of(node),
         pod_cidrs=node.spec.podCIDRs,
         # The agent sets this label to the kind of network that it can give to pods.
         vxlan=labels.get(NETWORK_LABEL) == VXLAN,
@@ -158,6 +170,7 @@ class NetworkFeed:
                 load_balancer_pool=ranges.pool,
                 encryption=_ENCRYPTIONS.get(ranges.encryption, agent.ClusterNetwork.ENCRYPTION_OFF),
                 exposure_policy=(f"{name}={stored[name]}" for name in policy.ANNOTATIONS if name in stored),
+                nodes_without_cidrs=sorted(set(map(_address_without_cidrs, self._nodes.list())) - {""}),
             )
             self._add_dns_files(network)
             update = _encode_update(agent.OrderedObject(cluster_network=network))
@@ -176,6 +189,8 @@ class NetworkFeed:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
+        if _address_without_cidrs(old) != _address_without_cidrs(new):
+            self._send_cluster_network()
         if new is not None and new.spec.podCIDRs:
             update = _encode_update(_network_of(new, self._site_of(new)))
             has_changed = self._rounds.put(_key(name), update, int(new.metadata.resourceVersion))

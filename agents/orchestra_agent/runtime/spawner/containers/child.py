@@ -27,6 +27,7 @@ from orchestra_agent.runtime.spawner.isolation import apparmor, landlock, privil
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.runtime.spawner.linux.descriptors import close_others
+from orchestra_agent.runtime.spawner.port_guard import interception
 
 # This replaces `typing.TYPE_CHECKING`, to save the import of `typing`.
 TYPE_CHECKING = False
@@ -146,6 +147,9 @@ def run(
         begin(node_for_build, config)
         process_tags.set_tag(tag)
         streams.use(*stdio)
+        if config["port_guard_fd"] >= 0:
+            step = "port guard"
+            interception.install(config["port_guard_fd"])
         edits = None
         if config["edits"] is not None:
             from orchestra_agent.runtime.spawner.containers.edits import Edits

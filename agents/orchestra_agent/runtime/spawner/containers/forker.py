@@ -348,6 +348,7 @@ class Forker(Serializable):
             or pod is None
             or not sandbox.has_separate_pid_namespaces
             or sandbox.users is not None
+            or sandbox.port_guard is not None
         ):
             return None
         if security["privileged"] or security["unmasked"]:
@@ -509,6 +510,8 @@ class Forker(Serializable):
         With `pid_1_in`, the process is PID 1 of a new PID namespace, which that user namespace owns.
         """
         status_r, status_w = os.pipe2(os.O_CLOEXEC)
+        if sandbox.port_guard is not None:
+            config["port_guard_fd"] = sandbox.port_guard.child_fd
 
         def run(config: ProcessConfig, mount_namespace: int, users: UserNamespace | None) -> None:
             child.run(

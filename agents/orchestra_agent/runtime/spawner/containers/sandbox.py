@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace
+from orchestra_agent.runtime.spawner.port_guard.guard import PortGuard
 from orchestra_agent.runtime.spawner.state import Serializable
 
 TYPE_CHECKING = False
@@ -35,6 +36,8 @@ class Sandbox(Serializable):
         self.tmpfs: list[str] = []
         # The directories of the volumes in which mounts propagate between its containers.
         self.shared_volumes: list[str] = []
+        # Set if the pod shares the machine's network without having asked for it.
+        self.port_guard: PortGuard | None = None
         # Whether the pod is killed when the node's lease expires.
         self.leased = False
         # Whether the node's lease has expired while this pod was `leased`. If so, no container may start in

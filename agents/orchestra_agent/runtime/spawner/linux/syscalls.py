@@ -66,9 +66,14 @@ _SYS_LANDLOCK_ADD_RULE = 445
 _SYS_LANDLOCK_RESTRICT_SELF = 446
 _LANDLOCK_CREATE_RULESET_VERSION = 1
 _LANDLOCK_RULE_PATH_BENEATH = 1
+_SYS_PIDFD_GETFD = 438
 # Maps prefixes of `uname -m` to the system call's numbers for (32-bit programs, 64-bit programs).
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
+_SYS_SECCOMP = {("x86_64", "i686"): (354, 317), ("aarch64", "arm"): (383, 277), ("riscv",): (277, 277)}
+_SECCOMP_SET_MODE_FILTER = 1
+# SECCOMP_FILTER_FLAG_NEW_LISTENER, and SPEC_ALLOW, without which kernels before 5.16 slow the process down.
+_SECCOMP_LISTENER_FLAGS = 8 | 4
 _KEYCTL_JOIN_SESSION_KEYRING = 1
 _BPF_PROG_LOAD = 5
 _BPF_PROG_ATTACH = 8
@@ -173,6 +178,17 @@ def pidfd_open(pid: int) -> int:
     fd: int = _libc.syscall(_SYS_PIDFD_OPEN, ctypes.c_long(pid), ctypes.c_long(0))
     _check(fd, "pidfd_open")
     return fd
+
+
+def duplicate_from(pid: int, fd: int) -> int:
+    """Returns a duplicate of another process's file descriptor. That takes the right to trace the process."""
+    pidfd = pidfd_open(pid)
+    try:
+        duplicate: int = _libc.syscall(_SYS_PIDFD_GETFD, *map(ctypes.c_long, (pidfd, fd, 0)))
+        _check(duplicate, "pidfd_getfd")
+    finally:
+        os.close(pidfd)
+    return duplicate
 
 
 def pidfd_send_signal(fd: int, signal: int) -> None:
@@ -423,6 +439,22 @@ def landlock_restrict(ruleset: int) -> None:
     """Enforces a ruleset on this thread and its later children."""
     result = _libc.syscall(_SYS_LANDLOCK_RESTRICT_SELF, ctypes.c_long(ruleset), ctypes.c_long(0))
     _check(result, "landlock_restrict_self")
+
+
+def intercept_system_calls(program: bytes) -> int:
+    """Installs a seccomp filter, and returns the descriptor that receives its notifications."""
+    head = struct.pack("@HP", len(program) // 8, _address(program))
+    arguments = ctypes.c_long(_SECCOMP_SET_MODE_FILTER), ctypes.c_long(_SECCOMP_LISTENER_FLAGS), head
+    fd: int = _libc.syscall(_syscall_number("seccomp", _SYS_SECCOMP), *arguments)
+    _check(fd, "seccomp")
+    return fd
+
+
+def has_packet_filter(socket_fd: int) -> bool:
+    """Whether a socket has a classic BPF filter."""
+    # SO_GET_FILTER of SOL_SOCKET, with the length 0, reports the number of instructions.
+    length = ctypes.c_int(0)
+    return not _libc.getsockopt(socket_fd, 1, 26, None, ctypes.byref(length)) and length.value > 0
 
 
 def filter_devices(cgroup_fd: int, program: bytes) -> None:

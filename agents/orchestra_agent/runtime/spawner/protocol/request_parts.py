@@ -191,3 +191,18 @@ class StreamSettings(TypedDict):
     # The terminal's size, or 0 if it is unknown.
     rows: int
     columns: int
+
+
+# An IP address's bytes in hexadecimal, and a prefix length.
+Network = tuple[str, int]
+
+
+class Admission(TypedDict):
+    """A rule of a port guard: clients that may reach a port of the pod."""
+
+    # "TCP" or "UDP", and the port's number. The number 0 stands for all ports of both protocols.
+    protocol: str
+    port: int
+    # The only address at which they may reach it, in hexadecimal, or "".
+    host: str
+    clients: Sequence[Network]

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
 from orchestra_agent.runtime.spawner.protocol.request_parts import (
+    Admission,
     DockerSettings,
     EditSettings,
     LimitValues,
@@ -82,6 +83,12 @@ class OpenOptions(TypedDict):
 
 class OpenRequest(PodRequest, OpenOptions):
     """`open` creates a pod's sandbox, unless it exists."""
+
+
+class GuardPortsRequest(PodRequest):
+    """`guard_ports` guards the processes that start in a sandbox from now on, or replaces their rules."""
+
+    admissions: Sequence[Admission]
 
 
 class FileRequest(PodRequest):

@@ -25,11 +25,13 @@ from orchestra_agent.runtime.spawner.filesystem.node_rootfs import NodeRootfs
 from orchestra_agent.runtime.spawner.filesystem.pod_rootfs import PodRootfs
 from orchestra_agent.runtime.spawner.isolation.user_namespaces import UserNamespace, why_unavailable
 from orchestra_agent.runtime.spawner.linux import syscalls
+from orchestra_agent.runtime.spawner.port_guard.guard import PortGuard
 from orchestra_agent.runtime.spawner.server import dns_sockets, lease, node_port_sockets, pod_sockets, reexec
 from orchestra_agent.runtime.spawner.server.connection import AgentLink
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
 from orchestra_agent.runtime.spawner.server.lease_watchdog import LeaseWatchdog
 from orchestra_agent.runtime.spawner.server.poller import Poller
+from orchestra_agent.runtime.spawner.server.port_guards import PortGuards
 from orchestra_agent.runtime.spawner.server.stale_mounts import StaleMounts
 from orchestra_agent.runtime.spawner.server.standby import Standby
 from orchestra_agent.runtime.spawner.server.stats import usage_of
@@ -51,7 +53,9 @@ _LINGER_EMPTY_S = 1.0
 class Spawner(state.Serializable):
     """The containers of one node. Everything runs in the one thread that calls `run`."""
 
-    TRANSIENT = ("_agent", "_own_fds", "_poller", "_stale_mounts", "_standby", "_watchdog", "build")
+    TRANSIENT = (
+        "_agent", "_own_fds", "_poller", "_port_guards", "_stale_mounts", "_standby", "_watchdog", "build",
+    )  # fmt: skip
     STATE_FIELDS: ClassVar = {
         "_checkpoints": "_records", "_death_notice": "_will", "_got_sigterm": "_told_to_end",
         "_node_port_sockets": "_sockets",
@@ -79,6 +83,7 @@ class Spawner(state.Serializable):
             on_start=self._standby.expect_more,
             on_end=self._close_sandbox_if_empty,
         )
+        self._port_guards = PortGuards(self._poller, self._supervisor)
         # The file descriptors of the event loop in `run`, which are not passed on at an upgrade.
         self._own_fds: set[int] = set()
         # By the pod's uid.
@@ -124,6 +129,8 @@ class Spawner(state.Serializable):
         # This is needed at the first start too.
         self._forker.resume()
         self._supervisor.resume()
+        for sandbox in self._sandboxes.values():
+            self._port_guards.watch(sandbox)
         self._supervisor.reap(wake_r)
         while not (self._supervisor.is_stopping and not self._supervisor.processes):
             is_idle = not self._poller.wait(0 if self._standby.is_due else self._timeout())
@@ -225,6 +232,7 @@ class Spawner(state.Serializable):
         for process in processes:
             if process.ended:
                 del self._supervisor.processes[process.id]
+        self._port_guards.close(self._sandboxes[pod])
         self._forker.close_sandbox(self._sandboxes.pop(pod))
         pod_sockets.close(self._pod_sockets, pod)
         self._supervisor.limit_memory(pod, 0)
@@ -253,6 +261,11 @@ class Spawner(state.Serializable):
             if sandbox.rootfs is not None:
                 # The pod's in-memory file systems (its /dev/shm, for example) count towards its memory limit.
                 self._supervisor.memory_volumes[sandbox.pod] = [sandbox.rootfs.path, *sandbox.tmpfs]
+        return {"ok": True}
+
+    def _do_guard_ports(self, request: requests.GuardPortsRequest) -> replies.Reply:
+        if request["pod"] in self._sandboxes:
+            self._port_guards.update(self._sandboxes[request["pod"]], request["admissions"])
         return {"ok": True}
 
     def _do_network(self, request: requests.PodRequest) -> replies.Reply:
@@ -495,6 +508,6 @@ def _error_reply(error: Exception) -> replies.ErrorReply:
 
 # Every class that may occur in the state that is handed over at an upgrade.
 STATE_CLASSES = (
-    Capture, Cgroups, DeathNotice, Forker, RotatingLogFile, NodeRootfs, PidNamespaces, PodRootfs,
+    Capture, Cgroups, DeathNotice, Forker, RotatingLogFile, NodeRootfs, PidNamespaces, PodRootfs, PortGuard,
     SpawnedProcess, Sandbox, Spawner, UserNamespace,
 )  # fmt: skip

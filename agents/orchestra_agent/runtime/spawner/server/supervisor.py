@@ -11,7 +11,7 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from orchestra_agent.runtime.spawner.containers import stdio
 from orchestra_agent.runtime.spawner.containers.forker import Forker
@@ -304,6 +304,12 @@ class ProcessSupervisor(StatePart):
                 continue
             if not process.held_until:
                 self._finish_container(process)
+
+    def pids_of(self, pod: str) -> Iterator[int]:
+        """Yields the processes of a pod's containers."""
+        for process in self.processes.values():
+            if process.pod == pod and not process.ended and not process.parent_container:
+                yield from self._members(process)
 
     def _members(self, process: SpawnedProcess) -> list[int]:
         """Returns a container's pids: those in its cgroup, or else those that `process_tags` finds."""
