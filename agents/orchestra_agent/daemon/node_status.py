@@ -16,6 +16,7 @@ from orchestra.objects.pods.isolation import (
 from orchestra.objects.pods.network import HOST, HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.network.condition import open_pod_ports
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.node import facts, limit_support
 from orchestra_agent.node.address import NodeAddress
@@ -170,7 +171,8 @@ class NodeStatus:
         address = self._address
         # NetworkUnavailable is true while the node's IP address is not assigned to this machine.
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
-        pod_network_conditions = self._network.condition(), self._network.policies_condition()
+        pod_network_conditions = [self._network.condition(), self._network.policies_condition()]
+        pod_network_conditions += open_pod_ports(self._network.pods.port_guards.unguarded.values())
         for each in pod_network_conditions:
             each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)
             each.lastTransitionTime.CopyFrom(network.lastTransitionTime)

@@ -1,8 +1,14 @@
-"""Builds the Node conditions PodNetwork and PoliciesEnforced, which Kubernetes does not have."""
+"""Builds the Node conditions about its network, which Kubernetes does not have."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
-from orchestra.objects.pods.network import FIREWALL, POD_NETWORK, POLICIES_ENFORCED, USER_NAMESPACE
+from orchestra.objects.pods.network import (
+    FIREWALL,
+    OPEN_POD_PORTS,
+    POD_NETWORK,
+    POLICIES_ENFORCED,
+    USER_NAMESPACE,
+)
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
 from orchestra.pb import core
 from orchestra_agent.network.addressing.layout import NetworkLayout
@@ -10,6 +16,7 @@ from orchestra_agent.network.routing.peers import RoutingState
 
 # A message lists at most this many node names.
 _NAMES_SHOWN = 3
+_PODS_SHOWN = 50
 
 
 def host_network(why: str) -> core.NodeCondition:
@@ -104,6 +111,13 @@ def policies(why_no_network: str, rules_error: str) -> core.NodeCondition:
         reason = "RulesFailed"
         message = f"changes of network policies are not applied: {rules_error}"
     return core.NodeCondition(type=POLICIES_ENFORCED, status=status, reason=reason, message=message)
+
+
+def open_pod_ports(pods: Collection[str]) -> list[core.NodeCondition]:
+    """Returns the condition OpenPodPorts, which exists only while there are such pods."""
+    message = ", ".join(sorted(pods)[:_PODS_SHOWN])
+    condition = core.NodeCondition(type=OPEN_POD_PORTS, status="True", reason="NoPortGuard", message=message)
+    return [condition] if pods else []
 
 
 def _describe_transport(routing: RoutingState) -> tuple[str, str]:

@@ -109,6 +109,7 @@ class NodeNetwork:
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
+        self.pods.port_guards.on_unguarded_change = listener.conditions_changed
         proxy.screen = self.policies.screen
         why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or

@@ -15,6 +15,7 @@ from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL, OLD_FILE_VIEW
+from orchestra.objects.pods.network import OPEN_POD_PORTS
 from orchestra.objects.pods.path_faults import PathFaultType, faults_in
 from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
@@ -46,6 +47,14 @@ _CONDITIONS: Final = {
         "an actor of the agent keeps crashing",
         "see `orchestra actors node/NAME`, and read that agent's log",
     ),
+}
+# The conditions that list pods which lack a protection until they are replaced: a finding's id and problem.
+_OUTDATED_PODS: Final = {
+    OLD_FILE_VIEW: (
+        "node/old-file-view",
+        "pods that an older release has started still see their nodes' private files",
+    ),
+    OPEN_POD_PORTS: ("node/open-pod-ports", "other machines still reach the unpublished ports of these pods"),
 }
 
 
@@ -100,7 +109,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False, is_quiet=True)
     yield from _no_images_findings(ready)
-    yield from _old_view_findings(ready)
+    yield from _outdated_pod_findings(ready)
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
@@ -180,17 +189,19 @@ def _no_images_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding(problem, remedy, is_fatal=False, id=f"node/{names[0]}/no-images")
 
 
-def _old_view_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    conditions = (each for node in nodes for each in node.status.conditions if each.type == OLD_FILE_VIEW)
-    pods = sorted(name for each in conditions if each.status == "True" for name in each.message.split(", "))
-    if pods:
-        namespace, _, name = pods[0].partition("/")
-        yield Finding(
-            f"pods that an older release has started still see their nodes' private files: {', '.join(pods)}",
-            f"restart each, as with `orchestra delete pod {name} -n {namespace}` if a controller replaces it",
-            is_fatal=False,
-            id="node/old-file-view",
+def _outdated_pod_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
+    for condition_type, (finding_id, problem) in _OUTDATED_PODS.items():
+        conditions = (
+            each for node in nodes for each in node.status.conditions if each.type == condition_type
         )
+        pods = sorted(
+            name for each in conditions if each.status == "True" for name in each.message.split(", ")
+        )
+        if pods:
+            namespace, _, name = pods[0].partition("/")
+            command = f"orchestra delete pod {name} -n {namespace}"
+            remedy = f"restart each, as with `{command}` if a controller replaces it"
+            yield Finding(f"{problem}: {', '.join(pods)}", remedy, is_fatal=False, id=finding_id)
 
 
 def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ Agents write the labels and conditions. Version numbers are those of Orchestra's
 from collections.abc import Iterable
 from typing import Final
 
+from orchestra.base.versions import orchestra_version_of
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import core
 
@@ -40,6 +41,9 @@ POLICIES_ENFORCED: Final = "PoliciesEnforced"
 # The reason of an Event about a pod whose network policies are not enforced. A node that rejects a pod
 # because it cannot enforce them gives the same reason.
 POLICY_NOT_ENFORCED: Final = "PolicyNotEnforced"
+# This node condition exists while pods without a port guard run in the machine's network, although nobody has
+# asked for that. Its message lists them as NAMESPACE/NAME, separated by ", ".
+OPEN_POD_PORTS: Final = "OpenPodPorts"
 # The status.reason of a pod that its node has stopped, because its address left the node's pod CIDR.
 POD_NETWORK_LOST: Final = "PodNetworkLost"
 # The label that names a node's zone, for Services with a trafficDistribution.
@@ -56,6 +60,18 @@ def gives_pods_addresses(node: core.Node) -> bool:
     conditions = (each for each in node.status.conditions if each.type == POD_NETWORK)
     packet_loss_reasons = (FIREWALL, *PathFaultType.__members__)
     return any(each.status == "True" or each.reason in packet_loss_reasons for each in conditions)
+
+
+def opens_pod_ports(node: core.Node) -> bool:
+    """Whether other machines may reach the unpublished ports of a node's pods that have no `hostNetwork`."""
+    if node.metadata.labels.get(NETWORK_LABEL) == HOST and orchestra_version_of(
+        node.status.nodeInfo.kubeletVersion
+    ).startswith("0.7."):
+        return True
+    return any(
+        each.type == OPEN_POD_PORTS or each.message.endswith("with --network=host")
+        for each in node.status.conditions
+    )
 
 
 def has_host_namespace(node: core.Node) -> bool:

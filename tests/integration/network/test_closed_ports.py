@@ -5,6 +5,7 @@ The nodes lack a pod network: `root` has no nft, `user` no slirp4netns, and `den
 
 import signal
 import socket
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -58,8 +59,8 @@ def server(name: str, node: str, base: int, **container: Any) -> dict[str, Any]:
     return pod(name, node, name, command=["python3", "-c", _SERVER], env=env, **container)
 
 
-def start_agent(lan: Lan, node: str) -> None:
-    lan.start_agent(node, "--stop-pods", root=node == "root", through=THROUGH[node])
+def start_agent(lan: Lan, node: str, *flags: str) -> None:
+    lan.start_agent(node, "--stop-pods", *flags, root=node == "root", through=THROUGH[node])
 
 
 def ipv6_of(node: str) -> str:
@@ -160,6 +161,25 @@ def test_a_new_node_is_admitted_and_one_that_cannot_close_ports_serves_none(lan:
     lan.apply(server("docker", "docker", 7000))
     until(lambda: lan.orchestra("m", "logs", "docker"), lambda said: "only at a loopback address" in said)
     assert not ask(lan, CENTRE, tcp(lan, "docker", 7000))
+
+
+def test_status_names_a_pod_that_has_started_without_a_guard(lan: Lan) -> None:
+    def status() -> str:
+        try:
+            return lan.orchestra("m", "status")
+        except subprocess.CalledProcessError as unhealthy:
+            return unhealthy.stdout
+
+    lan.stop("root", signal.SIGKILL)
+    start_agent(lan, "root", "--network=host")
+    lan.apply(server("open", "root", 7600))
+    until_open(lan, CENTRE, tcp(lan, "root", 7600))
+    lan.orchestra("m", "wait", "--for=condition=Ready", "--timeout=120s", "pod/open")
+    lan.stop("root", signal.SIGKILL)
+    start_agent(lan, "root")
+    until(status, lambda said: "unpublished ports of these pods: default/open" in " ".join(said.split()))
+    lan.orchestra("m", "delete", "pod", "open")
+    until(status, lambda said: "unpublished ports" not in said)
 
 
 def test_a_running_pod_is_stopped_by_a_policy_that_its_node_cannot_enforce(lan: Lan) -> None:

@@ -407,12 +407,18 @@ def test_a_policy_holds_for_other_machines_at_published_ports(laptop: Laptop) ->
     run_ip(["address add 192.168.77.2/28 dev eth0", "link set eth0 up"], neighbour)
     # One node serves the laptop's address, so it reaches one of the pods as that of another node.
     objects = [
-        pod("shop-1", "n1", NGINX | {"ports": [{"containerPort": 80, "hostPort": 8091, "hostIP": "192.168.77.1"}]}),
+        pod(
+            "shop-1",
+            "n1",
+            NGINX | {"ports": [{"containerPort": 80, "hostPort": 8091, "hostIP": "192.168.77.1"}]},
+        ),
         pod("shop-2", "n2", NGINX),
         service("shop", 8090, 80, type="LoadBalancer", loadBalancerClass=HOST_PORTS_CLASS),
     ]
     try:
-        create(laptop, *objects, policy("shop", ingress=[{"from": [{"ipBlock": {"cidr": "192.168.77.2/32"}}]}]))
+        create(
+            laptop, *objects, policy("shop", ingress=[{"from": [{"ipBlock": {"cidr": "192.168.77.2/32"}}]}])
+        )
         laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/shop-1", "pod/shop-2")
         until(lambda: answers(8090) and answers(8091))
         create(laptop, *objects, policy("shop", ingress=[]), verb="apply")

@@ -40,6 +40,9 @@ class PortGuards:
         # By the pod's uid. A pod is missing in `_enforced` until the runtime has its rules.
         self._pods: dict[str, tuple[core.Pod, Enforce]] = {}
         self._enforced: dict[str, list[Admission]] = {}
+        # By uid, the NAMESPACE/NAME of each running pod that needs a guard, but has started without one.
+        self.unguarded: dict[str, str] = {}
+        self.on_unguarded_change: Callable[[], None] = lambda: None
         self._changed = asyncio.Event()
         catalog.subscribe(self._service_changed)
         catalog.exposure.on_change.append(self._changed.set)
@@ -66,7 +69,13 @@ class PortGuards:
         self._pods[pod.metadata.uid] = pod, enforce
         self._changed.set()
 
+    def note_unguarded(self, pod: core.Pod) -> None:
+        self.unguarded[pod.metadata.uid] = f"{pod.metadata.namespace}/{pod.metadata.name}"
+        self.on_unguarded_change()
+
     def remove_pod(self, uid: str) -> None:
+        if self.unguarded.pop(uid, ""):
+            self.on_unguarded_change()
         self._pods.pop(uid, None)
         self._enforced.pop(uid, None)
 

@@ -343,6 +343,12 @@ class NetworkAttachment:
             return
         self._reserved_ports = self.ports
         self._register_port_guard()
+        if (
+            self.needs_port_guard
+            and not self._state.has_port_guard
+            and self._state.stage is not Stage.OPENING
+        ):
+            self._pod_network.port_guards.note_unguarded(self._pod)
         host_namespace = self._pod_network.host_namespace
         if self.is_in_host_namespace and host_namespace is not None:
             host_namespace.add_pod(self._uid, ports_in_manifest(self._pod), self._open_namespace)

@@ -21,7 +21,7 @@ from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
-from orchestra.objects.pods.network import HOST, NETWORK_LABEL
+from orchestra.objects.pods.network import opens_pod_ports
 from orchestra.objects.pods.static_pods import PROXY, RELAY, mirrored_hash
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
@@ -111,14 +111,12 @@ class _Survey:
     def notes(self) -> list[str]:
         """Returns what the openings do not show."""
         old = [name for name, node in self.nodes.classes.items() if not node.enforces]
-        shared = [
-            it.metadata.name for it in self._node_objects if it.metadata.labels.get(NETWORK_LABEL) == HOST
-        ]
+        shared = [it.metadata.name for it in self._node_objects if opens_pod_ports(it)]
         reasons = (
             (old, "Nothing is private at {}, where the agent is too old for that."),
             (
                 sorted(shared),
-                "There is no pod network at {}, so any port at which a pod listens is open there.",
+                "Pods at {} use the machine's network, and any port at which they listen may be open there.",
             ),
         )
         return [text.format(abbreviate_names(names)) for names, text in reasons if names]

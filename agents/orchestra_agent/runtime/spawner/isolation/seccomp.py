@@ -7,8 +7,9 @@ more of the kernel.
 Source: seccomp(2), the kernel's asm/unistd.h of each architecture, the container engines' default profile.
 """
 
-import struct
 from collections.abc import Callable
+
+from orchestra_agent.runtime.spawner.linux import bpf
 
 _SYS_ADMIN = 21
 # Each entry is (the number of the capability that allows the calls, or -1 for none; the calls' numbers by
@@ -119,33 +120,19 @@ _X32 = 0x40000000
 _NEW_NAMESPACES = 0x7E020000
 _EPERM = 1
 _ENOSYS = 38
-# Opcodes of classic BPF.
-_LOAD = 0x20
-_JUMP = 0x05
-_EQUAL = 0x15
-_AT_LEAST = 0x35
-_ANY_BIT = 0x45
-_RETURN = 0x06
 # Offsets in struct seccomp_data: the call's number, the architecture, the low half of the first argument.
 _NUMBER = 0
 _ARCHITECTURE = 4
 _FIRST_ARGUMENT = 16
-_INSTRUCTION_BYTES = 8
-
-
-def _instruction(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
-    """Encodes 8 bytes of BPF. A comparison skips `yes` instructions if it is true, and otherwise `no`."""
-    return struct.pack("=HBBI", code, yes, no, value)
-
 
 # A verdict is the BPF code that decides a call. These three return SECCOMP_RET_ALLOW or SECCOMP_RET_ERRNO.
-_ALLOWED = _instruction(_RETURN, 0x7FFF0000)
-_REFUSED_CALL = _instruction(_RETURN, 0x00050000 | _EPERM)
-_NO_SUCH_CALL = _instruction(_RETURN, 0x00050000 | _ENOSYS)
+_ALLOWED = bpf.instruction(bpf.RETURN, 0x7FFF0000)
+_REFUSED_CALL = bpf.instruction(bpf.RETURN, 0x00050000 | _EPERM)
+_NO_SUCH_CALL = bpf.instruction(bpf.RETURN, 0x00050000 | _ENOSYS)
 # The verdict for clone: refuses it if its flags ask for a new namespace.
 _NO_NAMESPACES = (
-    _instruction(_LOAD, _FIRST_ARGUMENT)
-    + _instruction(_ANY_BIT, _NEW_NAMESPACES, yes=0, no=1)
+    bpf.instruction(bpf.LOAD, _FIRST_ARGUMENT)
+    + bpf.instruction(bpf.ANY_BIT, _NEW_NAMESPACES, yes=0, no=1)
     + _REFUSED_CALL
     + _ALLOWED
 )
@@ -161,8 +148,8 @@ _PERSONALITIES = (0, 0x8, 0x20000, 0x20008, 0xFFFFFFFF)
 
 def _match_first_argument(values: tuple[int, ...], verdict: bytes, otherwise: bytes) -> bytes:
     """Returns instructions that run `verdict` if a call's first argument is one of the values."""
-    tests = (_instruction(_EQUAL, value, yes=len(values) - index) for index, value in enumerate(values))
-    return _instruction(_LOAD, _FIRST_ARGUMENT) + b"".join(tests) + otherwise + verdict
+    tests = (bpf.instruction(bpf.EQUAL, value, yes=len(values) - index) for index, value in enumerate(values))
+    return bpf.instruction(bpf.LOAD, _FIRST_ARGUMENT) + b"".join(tests) + otherwise + verdict
 
 
 def _rules(architecture: str, capabilities: int, of_image: bool) -> bytes:
@@ -205,7 +192,7 @@ def _decide(architecture: str, verdicts: dict[int, bytes]) -> bytes:
                 ranges.pop()
             if not ranges or ranges[-1][1] != verdict:
                 ranges.append((start, verdict))
-    return _instruction(_LOAD, _NUMBER) + _search(ranges)
+    return bpf.instruction(bpf.LOAD, _NUMBER) + _search(ranges)
 
 
 def _search(ranges: list[tuple[int, bytes]]) -> bytes:
@@ -214,7 +201,9 @@ def _search(ranges: list[tuple[int, bytes]]) -> bytes:
         return ranges[0][1]
     middle = len(ranges) // 2
     below = _search(ranges[:middle])
-    skip_below = _instruction(_AT_LEAST, ranges[middle][0], yes=len(below) // _INSTRUCTION_BYTES, no=0)
+    skip_below = bpf.instruction(
+        bpf.AT_LEAST, ranges[middle][0], yes=len(below) // bpf.INSTRUCTION_BYTES, no=0
+    )
     return skip_below + below + _search(ranges[middle:])
 
 
@@ -244,10 +233,10 @@ def _unix_socket_rules(architecture: str) -> bytes:
 def _filter(machine: str, rules_of: Callable[[str], bytes]) -> bytes:
     if machine not in _ARCHITECTURES_BY_MACHINE:
         return b""
-    program = _instruction(_LOAD, _ARCHITECTURE)
+    program = bpf.instruction(bpf.LOAD, _ARCHITECTURE)
     for architecture in _ARCHITECTURES_BY_MACHINE[machine]:
         rules = rules_of(architecture)
         audit_arch, *_ = _ARCHITECTURES[architecture]
-        skip_rules = _instruction(_JUMP, len(rules) // _INSTRUCTION_BYTES)
-        program += _instruction(_EQUAL, audit_arch, yes=1, no=0) + skip_rules + rules
+        skip_rules = bpf.instruction(bpf.JUMP, len(rules) // bpf.INSTRUCTION_BYTES)
+        program += bpf.instruction(bpf.EQUAL, audit_arch, yes=1, no=0) + skip_rules + rules
     return program + _REFUSED_CALL
