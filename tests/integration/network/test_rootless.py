@@ -401,6 +401,9 @@ def test_a_policy_holds_for_other_machines_at_published_ports(laptop: Laptop) ->
             [*command, f"http://192.168.77.1:{port}"], capture_output=True, check=False
         ).returncode
 
+    def admit(cidr: str) -> dict[str, Any]:
+        return policy("shop", ingress=[{"from": [{"ipBlock": {"cidr": cidr}}]}])
+
     neighbour = f"neighbour-{os.getpid()}"
     run_ip([f"netns add {neighbour}", f"link add lan type veth peer name eth0 netns {neighbour}"])
     run_ip(["address add 192.168.77.1/28 dev lan", "link set lan up"])
@@ -416,12 +419,10 @@ def test_a_policy_holds_for_other_machines_at_published_ports(laptop: Laptop) ->
         service("shop", 8090, 80, type="LoadBalancer", loadBalancerClass=HOST_PORTS_CLASS),
     ]
     try:
-        create(
-            laptop, *objects, policy("shop", ingress=[{"from": [{"ipBlock": {"cidr": "192.168.77.2/32"}}]}])
-        )
+        create(laptop, *objects, admit("192.168.77.2/32"))
         laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/shop-1", "pod/shop-2")
         until(lambda: answers(8090) and answers(8091))
-        create(laptop, *objects, policy("shop", ingress=[]), verb="apply")
+        create(laptop, *objects, admit("192.168.77.3/32"), verb="apply")
         until(lambda: not any(map(answers, (8091, 8090, 8090))))
         assert fetch("http://192.168.77.1:8091") == WELCOME
     finally:

@@ -187,7 +187,9 @@ def _sockets_of(pids: Iterable[int]) -> list[tuple[int, int]]:
     for pid in pids:
         # Processes end and descriptors close meanwhile.
         with contextlib.suppress(OSError):
-            for fd in os.listdir(f"/proc/{pid}/fd") if _is_in_machine_network(pid) else ():
+            if not _is_in_machine_network(pid):
+                continue
+            for fd in os.listdir(f"/proc/{pid}/fd"):
                 with contextlib.suppress(FileNotFoundError):
                     sockets[os.readlink(f"/proc/{pid}/fd/{fd}")] = pid, int(fd)
     return [place for name, place in sockets.items() if name.startswith("socket:")]

@@ -136,8 +136,9 @@ class Call:
             is_bind = arguments[0] == _SOCKETCALL_BIND
             arguments = list(struct.unpack("=3I", self._read(arguments[1], 12).ljust(12, b"\0")))
         # The upper half of an int's register is undefined.
-        fd, pointer, length = arguments[0] & 0x7FFFFFFF, arguments[1], arguments[2] & 0xFFFFFFFF
-        return fd, self._read(pointer, min(length, _SOCKADDR_BYTES_MAX)) if is_bind else None
+        fd = arguments[0] & 0x7FFFFFFF
+        length = arguments[2] & 0xFFFFFFFF
+        return fd, self._read(arguments[1], min(length, _SOCKADDR_BYTES_MAX)) if is_bind else None
 
     def _read(self, pointer: int, length: int) -> bytes:
         with open(f"/proc/{self.thread}/mem", "rb", buffering=0) as memory:

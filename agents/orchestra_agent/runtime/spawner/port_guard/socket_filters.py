@@ -109,7 +109,8 @@ def restrict(
         # Keys are added first, so that no stranger is admitted meanwhile.
         for network in strangers:
             _set_key(sock, network, key)
-        for network in _strangers(sock, before) - strangers if before else ():
+        stale = _strangers(sock, before) - strangers if before else set()
+        for network in stale:
             with contextlib.suppress(FileNotFoundError):
                 _set_key(sock, network, b"")
 
