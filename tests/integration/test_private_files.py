@@ -12,11 +12,15 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.objects.findings.cluster import node_findings
+from orchestra.objects.kinds import NODE, POD
+from tests.integration.api_master import serving
 from tests.integration.network import as_nobody
 from tests.integration.secret_search import IN_HOME, MARK, SecretSearch, planting, write_inputs
+from tests.integration.test_agent import pod, running, seen, settings
 from tests.integration.test_denied_namespaces import enter  # noqa: F401
 from tests.needs import needs_root
-from tests.waiting import DEADLINE_SECONDS
+from tests.waiting import DEADLINE_SECONDS, until
 
 pytestmark = needs_root
 
@@ -89,8 +93,8 @@ def test_no_container_finds_a_secret_and_what_a_manifest_names_works(
         assert all(map(os.path.getsize, secrets))
         trees = [f"{place}/{name}" for name in ("home", "cluster", "second", "keys")]
         search.start("late")
-        for pod in ("late", "early"):
-            search.assert_finds_only_the_control(pod, trees, secrets)
+        for name in ("late", "early"):
+            search.assert_finds_only_the_control(name, trees, secrets)
 
         script = f"tool; sh {home}/script.sh; sh ../../public.sh; echo own >$HOME/file; cat $HOME/file; pwd"
         container = {"name": "main", "command": ["sh", "-ec", script], "workingDir": f"{home}/project"}
@@ -103,3 +107,29 @@ def test_no_container_finds_a_secret_and_what_a_manifest_names_works(
         assert said.splitlines() == ["installed", "named", "from the node", "own", f"{home}/project"]
     finally:
         shell(f"orchestra down --data-dir={place}/cluster")
+
+
+async def test_status_names_the_pods_that_were_started_without_a_view(tmp_path: Path) -> None:
+    """An agent with --runtime=host starts containers as release 0.7.0 did."""
+
+    async def problems() -> list[str]:
+        node = await master.client.get(NODE, "", "n1")
+        return [
+            f"{each.problem}; {each.remedy}" for each in node_findings([node]) if "private" in each.problem
+        ]
+
+    async def start(name: str) -> None:
+        await master.client.create(pod(name, ["sleep", "1000"]))
+        await seen(master, name, lambda found: found.status.phase == "Running")
+
+    async with serving() as master:
+        async with running(settings(master, tmp_path, runtime="host", stop_pods_on_exit=False)):
+            await start("old")
+            assert await problems() == []
+        async with running(settings(master, tmp_path, runtime="auto")):
+            await start("new")
+            (problem,) = await until(problems)
+            assert "files: default/old;" in problem
+            assert "orchestra delete pod old -n default" in problem
+            await master.client.delete(POD, "default", "old")
+            await until(problems, lambda found: not found)

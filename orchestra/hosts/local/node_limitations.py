@@ -47,8 +47,8 @@ _SINGLE_USER_WARNING: Final = (
 )
 _NO_IMAGES_WARNING: Final = (
     "containers with an image will not start, because {}.\n"
-    "  Pushed folders and pods without an image run, but their volumes are not mounted, and they can change "
-    "all files of this user. --runtime=host runs every container that way."
+    "  Pushed folders and pods without an image run, but their volumes are not mounted. --runtime=host runs "
+    "every container that way, with access to all files of this user."
 )
 _INSTALL_NFT_HINT: Final = "`orchestra up --fix` installs nft"
 

@@ -1065,7 +1065,7 @@ sections:
       where: label of an image
       by: "`orchestra push`"
       means: >-
-        With `node`, the image's files are laid over the node's own files, in place of a base image. The
+        With `node`, the image's `/app` runs on the node's programs and libraries, and sees no other files. The
         label is honored only for images in the cluster registry.
       see: how-to/pushing.md#base-images
     orchestra.dev/built-by:

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 # With namespaces, a container has these for itself. The node's have other programs' files and terminals.
 _SHARED: Final = ("/tmp", "/run", "/dev")
 _DEVICES: Final = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty")
+# A volume with one of these directories may have the socket of a container engine in it.
+_AROUND_ENGINES: Final = ("/", "/run", "/run/user", f"/run/user/{os.geteuid()}")
 _KERNEL: Final = ("/proc", "/sys")
 _NEVER_SPLIT_AHEAD: Final = ("/usr", "/etc", "/nix", *_KERNEL)
 # Down to this depth, a directory in which the agent's user could start another cluster is split too.
@@ -59,7 +61,13 @@ def _rules_of(view: "ViewSettings") -> "LandlockRules":
     for path in set(view["revealed"]).difference(("/", *_SHARED)):
         if not is_within(path, ["/dev"]):
             readable += _trees(path, private, listed, split_depth=0)
-    return {"listed": listed, "readable": sorted(set(readable)), "read_only_volumes": (), "writable": ()}
+    return {
+        "listed": listed,
+        "readable": sorted(set(readable)),
+        "read_only_volumes": (),
+        "writable": (),
+        "without_sockets": _AROUND_ENGINES,
+    }
 
 
 def _name_service_files() -> Iterator[str]:

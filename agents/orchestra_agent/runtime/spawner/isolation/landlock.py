@@ -64,7 +64,8 @@ def restrict(rules: LandlockRules, version: int, *, is_command: bool) -> None:
             ((*rules["writable"], *terminals), ~_MAKE_DEVICES),
         ):
             for path in paths:
-                _allow(ruleset, path, access & handled)
+                denied = _RESOLVE_UNIX if path in rules["without_sockets"] else 0
+                _allow(ruleset, path, access & handled & ~denied)
         syscalls.forbid_new_privileges()
         syscalls.landlock_restrict(ruleset)
     finally:

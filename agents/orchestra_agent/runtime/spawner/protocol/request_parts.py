@@ -86,6 +86,8 @@ class LandlockRules(TypedDict):
     # The container may also connect to sockets in these.
     read_only_volumes: Sequence[str]
     writable: Sequence[str]
+    # The trees of the last two in which it may not connect to sockets.
+    without_sockets: Sequence[str]
 
 
 class ViewSettings(TypedDict):
