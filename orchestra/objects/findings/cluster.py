@@ -109,7 +109,7 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         remedy = f"when the maintenance is over, run `orchestra uncordon {cordoned[0]}`"
         yield Finding(f"{_nodes_are(cordoned)} cordoned", remedy, is_fatal=False, is_quiet=True)
     yield from _no_images_findings(ready)
-    yield from _outdated_pod_findings(ready)
+    yield from _outdated_pod_findings(nodes)
     yield from _condition_findings(ready)
     yield from path_findings(ready)
     yield from _machine_id_findings(ready)
