@@ -48,7 +48,8 @@ def with_view(
         if mount.kind == "node" and not mount.is_bidirectional
     ]
     view: ViewSettings = {
-        "base": (), "private": {}, "revealed": (), "volumes": [mount.target for mount in mounts],
+        "base": (), "private": {}, "revealed": (), "overlaid": (),
+        "volumes": [mount.target for mount in mounts],
         "host_paths": host_paths, "sockets": engine_sockets() if host_paths else {}, "landlock": None,
     }  # fmt: skip
     if root.base == "image":
@@ -65,7 +66,9 @@ def with_view(
         revealed = _without_private(found, private)
     else:
         view["base"] = ("/",)
-        revealed = revealed_paths(container, private, node_variables)
+        named, revealed = revealed_paths(container, private, node_variables)
+        revealed |= named
+        view["overlaid"] = sorted(named)
     revealed.update(each for path in node_programs.own_paths() for each in with_symlinks(path))
     view["revealed"] = sorted(revealed)
     return replace(root, view=view)
@@ -73,8 +76,8 @@ def with_view(
 
 def revealed_paths(
     container: core.Container, private: PrivatePaths, node_variables: Mapping[str, str]
-) -> set[str]:
-    """Returns what a container without an image sees even below a private path."""
+) -> tuple[set[str], set[str]]:
+    """Returns the named paths and the installations that a container sees even below a private path."""
     variables = dict(node_variables)
     values = []
     for entry in container.env:
@@ -88,15 +91,14 @@ def revealed_paths(
     found = node_programs.installations(variables.get("PATH", "").split(":"), private.homes)
     found |= node_programs.installations_of((*exact, *mentioned), private.homes)
     found.update(node_programs.editable_packages(list(found)))
-    found.update(each for path in (*exact, *plain) for each in with_symlinks(path))
-    revealed = _without_private(found, private)
+    named = _without_private((each for path in (*exact, *plain) for each in with_symlinks(path)), private)
     # A file of the state must be named exactly: a symlink's owner could lead another path there.
-    revealed.update(path for path in exact if os.path.isfile(path) and os.path.realpath(path) == path)
+    named.update(path for path in exact if os.path.isfile(path) and os.path.realpath(path) == path)
     if container.workingDir:
         # Only this way of naming a home reveals all of it.
         steps = with_symlinks(container.workingDir)
-        revealed |= _without_state(steps, private) - {"/home"}
-    return revealed
+        named |= _without_state(steps, private) - {"/home"}
+    return named, _without_private(found, private)
 
 
 def _without_private(paths: Iterable[str], private: PrivatePaths) -> set[str]:

@@ -17,7 +17,7 @@ from orchestra_agent.pods.containers.landlock_rules import with_landlock
 from orchestra_agent.pods.containers.node_programs import installations
 from orchestra_agent.pods.containers.node_view import revealed_paths
 from orchestra_agent.pods.containers.private_paths import PrivatePaths, aliases
-from orchestra_agent.runtime.contract import ContainerSpec, Root, VolumeMount
+from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
 from orchestra_agent.runtime.spawner.isolation import landlock
 from orchestra_agent.runtime.spawner.linux import syscalls
 from orchestra_agent.runtime.spawner.linux.mountinfo import Mount
@@ -28,7 +28,8 @@ from tests.waiting import until
 pytestmark = needs_root
 
 VIEW = {
-    "base": ("/",), "private": {}, "revealed": (), "volumes": (), "sockets": {}, "host_paths": (), "landlock": None,
+    "base": ("/",), "private": {}, "revealed": (), "overlaid": (), "volumes": (), "sockets": {},
+    "host_paths": (), "landlock": None,
 }  # fmt: skip
 
 
@@ -56,15 +57,20 @@ async def output(machine: Machine, script: str) -> list[str]:
     return (await machine.runtime.exec_sync("p/main/1", ["sh", "-c", script], 100)).output.split()
 
 
-@pytest.mark.parametrize("base", ["node", "live"])
+@pytest.mark.parametrize(("base", "has_users"), [("node", False), ("node", True), ("live", False)])
 async def test_private_paths_stay_hidden_when_they_appear_or_are_replaced(
-    isolated: Machine, place: Path, base: str
+    isolated: Machine, place: Path, base: str, has_users: bool
 ) -> None:
     make(place, "public", "key", "home/secret", "home/app/main", "home/app/cluster/key")
     private = {f"{place}/{name}": 1 for name in ("key", "home", "home/app/cluster")}
-    view = VIEW | {"private": private, "revealed": [f"{place}/home/app"]}
-    await isolated.pod("p")
-    await isolated.start("p", SLEEP, root=Root(base, view=view))
+    view = VIEW | {"private": private, "revealed": [f"{place}/home/app"], "overlaid": [f"{place}/home/app"]}
+    place.chmod(0o755)
+    (place / "home/app").chmod(0o777)
+    await isolated.pod("p", user_ids=str(isolated.directory / "ids") if has_users else "")
+    await isolated.start("p", SLEEP, root=Root(base, view=view), security=Security())
+    written = await output(isolated, f"touch {place}/home/app/new 2>/dev/null && echo written")
+    assert written == (["written"] if base == "node" else [])
+    assert not (place / "home/app/new").exists()
     search = f"cd {place}; grep -rls text . | sort"
     assert await output(isolated, search) == ["./home/app/main", "./public"]
 
@@ -159,7 +165,7 @@ def test_a_manifest_reveals_state_only_by_its_exact_name(place: Path) -> None:
     (place / ".aws/credentials").chmod(0o600)
     container = core.Container(command=["sh", "-c", script, f"{place}/trap", str(place)])
     container.env.add(name="KUBECONFIG", value=f"{place}/kubeconfig")
-    revealed = revealed_paths(container, private, {"PATH": "/usr/bin"})
+    revealed, _ = revealed_paths(container, private, {"PATH": "/usr/bin"})
     assert revealed == {f"{place}/{name}" for name in ("job.py", "trap", "kubeconfig")}
 
 

@@ -82,11 +82,14 @@ def make_layer(layer: str, view: ViewSettings, mounts: Iterable[str]) -> set[str
     return hidden
 
 
-def mount_view(root: str, view: ViewSettings, in_layer: Collection[str], writable: WritableDirectory) -> None:
-    """Covers the private paths below `root`, and mounts the revealed ones. Raises: OSError."""
-    for path, is_visible in changes(view):
+def mount_view(root: str, view: ViewSettings, in_layer: Collection[str], upper: str, options: str) -> None:
+    """Covers the private paths below `root`, and mounts the revealed ones. Raises: OSError.
+
+    `upper` is the container's writable layer, and `options` are for overlays, or "" for none.
+    """
+    for number, (path, is_visible) in enumerate(changes(view)):
         if is_visible:
-            _reveal(root, path, writable)
+            _reveal(root, path, f"{upper}/{number}", options if path in view["overlaid"] else "")
         elif path in in_layer or os.path.realpath(root + path) != root + path:
             continue
         elif os.path.isdir(root + path):
@@ -99,16 +102,7 @@ def mount_view(root: str, view: ViewSettings, in_layer: Collection[str], writabl
             mask(root + path)
 
 
-class WritableDirectory:
-    """A directory that gets an overlay if it is revealed. `options` is "" on a node without overlayfs."""
-
-    def __init__(self, path: str, upper: str, options: str) -> None:
-        self.path = path if options else ""
-        self.upper = upper
-        self.options = options
-
-
-def _reveal(root: str, path: str, writable: WritableDirectory) -> None:
+def _reveal(root: str, path: str, upper: str, overlay_options: str) -> None:
     try:
         fd = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
     except (FileNotFoundError, PermissionError):
@@ -130,11 +124,11 @@ def _reveal(root: str, path: str, writable: WritableDirectory) -> None:
             os.makedirs(target, exist_ok=True)
         elif not os.path.lexists(target):
             os.mknod(target)
-        if path == writable.path:
-            make_upper(writable.upper)
+        if overlay_options and stat.S_ISDIR(mode):
+            make_upper(upper)
             # If overlayfs rejects the directory's file system, the directory is read-only.
             with contextlib.suppress(OSError):
-                mount_overlay(target, [source], writable.upper, writable.options)
+                mount_overlay(target, [source], upper, overlay_options)
                 return
         mount(source, target, "", MS_BIND | MS_REC)
         syscalls.mount_read_only(target)

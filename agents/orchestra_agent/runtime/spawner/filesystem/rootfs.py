@@ -146,12 +146,9 @@ def _build_on_node(node: NodeRootfs, pod: PodRootfs, config: ProcessConfig) -> l
     else:
         hidden_in_layer = _mount_node_files(node, pod, config)
     if config["view"] is not None:
-        upper = f"{_upper_directory(pod, config, node.upper_in_memory)}/cwd"
-        is_writable = config["base"] == "node" and not security["read_only"]
-        cwd = private_paths.WritableDirectory(
-            config["cwd"], upper, node.overlay_options if is_writable else ""
-        )
-        private_paths.mount_view(root, config["view"], hidden_in_layer, cwd)
+        upper = _upper_directory(pod, config, node.upper_in_memory)
+        options = node.overlay_options if config["base"] == "node" and not security["read_only"] else ""
+        private_paths.mount_view(root, config["view"], hidden_in_layer, upper, options)
     if layers:
         # An image can also supply just an application in /app, which runs on the node's files.
         upper = _upper_directory(pod, config, node.image_upper_in_memory)

@@ -102,6 +102,8 @@ class ViewSettings(TypedDict):
     private: Mapping[str, int]
     # The paths that it sees nevertheless, read-only.
     revealed: Sequence[str]
+    # Those of them that get a writable overlay, if they are directories and its root has one.
+    overlaid: Sequence[str]
     # The targets of its mounts, in which no private path is hidden.
     volumes: Sequence[str]
     # The stamps of container engines' sockets, and the (real source, target) of mounts that may contain one.
