@@ -127,8 +127,8 @@ def test_without_finders_nothing_can_be_imported() -> None:
 
 @pytest.fixture
 async def port() -> AsyncIterator[str]:
-    """The port of a master without TLS, the only kind that clients call with grpcio."""
-    async with LocalCluster(0, port=0, master_flags=["--insecure"]) as cluster:
+    """The port of a master without TLS and a local socket, the only kind that clients call with grpcio."""
+    async with LocalCluster(0, port=0, master_flags=["--insecure", "--trust-local=false"]) as cluster:
         await cluster.leader()
         yield cluster.server.rpartition(":")[2]
 

@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from orchestra.objects.syntax.documents import read_value
-from tests.integration.clusters import PATIENT_COMMAND, cluster_of
+from tests.integration.clusters import PATIENT_COMMAND, cluster_of, patient_client
 from tests.integration.fleet.wheels import write_wheel
 from tests.integration.laptops.systems import MACOS, SYSTEMS, WINDOWS, playing
 from tests.integration.test_pod_streams import run_echo
@@ -64,6 +64,16 @@ async def server():
         yield cluster.server
 
 
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def admin(server, tmp_path_factory):
+    """The variables with an administrator's credentials. Only Linux has a master's local socket."""
+    async with patient_client(server) as client:
+        made = await client.create_user("admin", ["system:masters"])
+    authorities = tmp_path_factory.mktemp("admin") / "ca.crt"
+    authorities.write_bytes(made.certificate.authorities)
+    return {"ORCHESTRA_CA_FILE": str(authorities), "ORCHESTRA_TOKEN": made.token}
+
+
 class Computer:
     def __init__(self, home, system, server):
         self.home = home
@@ -105,8 +115,10 @@ class Computer:
 
 
 @pytest.fixture
-def laptop(tmp_path, system, server):
-    return Computer(tmp_path, system, server)
+def laptop(tmp_path, system, server, admin):
+    computer = Computer(tmp_path, system, server)
+    computer.variables |= admin
+    return computer
 
 
 @on_each_system
@@ -189,6 +201,7 @@ async def test_streams_reach_a_pod(laptop, system):
 @on_windows_by_default
 async def test_credentials_are_made_imported_and_used(laptop, system):
     (context,) = await laptop.type(f"user create {system} --groups system:masters --certificate-dir keys")
+    del laptop.variables["ORCHESTRA_TOKEN"], laptop.variables["ORCHESTRA_CA_FILE"]
     *_, by_token = await laptop.type(
         "config import -", f"config set-context {system} -n default", "auth whoami", stdin=context.encode()
     )
@@ -204,6 +217,7 @@ async def test_credentials_are_made_imported_and_used(laptop, system):
 @on_each_system
 async def test_a_kubeconfig_is_written_and_its_plugin_reaches_a_master(laptop, system, server):
     (context,) = await laptop.type(f"user create kube-{system}")
+    del laptop.variables["ORCHESTRA_TOKEN"], laptop.variables["ORCHESTRA_CA_FILE"]
     await laptop.type(
         "config import -", f"config kubeconfig --master 127.0.0.1:1,{server}", stdin=context.encode()
     )

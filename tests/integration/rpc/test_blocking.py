@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing, contextmanager
 from threading import Thread
 from types import SimpleNamespace
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
+from orchestra.aio.http2 import frames
 from orchestra.aio.rpc import blocking
 from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.limits import Keepalive
@@ -171,9 +173,10 @@ async def test_a_stream_outlasts_silence_and_windows_and_ends_with_its_error(mon
 
 def test_a_stream_ends_when_its_server_answers_no_ping(monkeypatch) -> None:
     monkeypatch.setattr(blocking, "CLIENT_KEEPALIVE", Keepalive(5, 5, without_calls=False))
-    # The kernel accepts the connection, and nobody reads it.
-    with (
-        socket.create_server(("127.0.0.1", 0)) as server,
-        pytest.raises(BlockingCallError, match="does not answer"),
-    ):
-        heard(f"127.0.0.1:{server.getsockname()[1]}", [])
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor(1) as thread:
+        hearing = thread.submit(heard, f"127.0.0.1:{server.getsockname()[1]}", [])
+        # The server sends its settings, and reads nothing.
+        with server.accept()[0] as connection:
+            connection.sendall(frames.settings({}))
+            with pytest.raises(BlockingCallError, match="does not answer"):
+                hearing.result()
