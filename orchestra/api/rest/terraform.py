@@ -16,19 +16,19 @@ from orchestra.objects.kinds import ApiObject, Kind
 # The provider's User-Agent is "HashiCorp/1.0 Terraform/VERSION", also under OpenTofu. Its first word is the
 # field manager of the provider's writes.
 _FIELD_MANAGER: Final = "HashiCorp"
-# Admission adds this one to every kind that can have a port or a host name.
-_SCOPE: Final = "exposure-scope"
+# Admission and `orchestra exposure` add these to every kind that can have a port or a host name.
+_EXPOSURE: Final = ("exposure", "exposure-scope")
 # Orchestra can scale an idle workload to zero, and marks it with the first.
-_WORKLOAD_ANNOTATIONS: Final = ("asleep", _SCOPE)
+_WORKLOAD_ANNOTATIONS: Final = ("asleep", *_EXPOSURE)
 # By kind, the annotations that Orchestra adds, without their prefix `orchestra.dev/`. Each holds some state
 # of Orchestra's own, whose meaning does not matter here.
 _ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
-    **dict.fromkeys(("CronJob", "DaemonSet", "Job", "Service"), (_SCOPE,)),
-    **dict.fromkeys(("GRPCRoute", "HTTPRoute", "TCPRoute", "TLSRoute"), (_SCOPE,)),
+    **dict.fromkeys(("CronJob", "DaemonSet", "Job", "Service"), _EXPOSURE),
+    **dict.fromkeys(("GRPCRoute", "HTTPRoute", "TCPRoute", "TLSRoute"), _EXPOSURE),
     "Deployment": _WORKLOAD_ANNOTATIONS,
-    "Gateway": ("certificate-status",),
-    "Ingress": ("certificate-status", _SCOPE),
+    "Gateway": ("certificate-status", "exposure"),
+    "Ingress": ("certificate-status", *_EXPOSURE),
     "ListenerSet": ("certificate-status",),
     "PersistentVolume": (
         "claim-deleted",
@@ -52,7 +52,7 @@ _ANNOTATION_NAMES: Final = {
         "replica",
         "version",
     ),
-    "Pod": ("long-lease", "own-toleration", "pod-security", _SCOPE),
+    "Pod": ("long-lease", "own-toleration", "pod-security", *_EXPOSURE),
     "ReplicaSet": _WORKLOAD_ANNOTATIONS,
     "ReplicationController": _WORKLOAD_ANNOTATIONS,
     "Secret": ("certificate-sha256", "issuer", "token"),

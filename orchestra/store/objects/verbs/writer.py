@@ -36,7 +36,7 @@ from orchestra.store.objects.admission.contract import Plugin, is_crd_or_custom,
 from orchestra.store.objects.admission.lookups import LookupCache
 from orchestra.store.objects.admission.plugins.bundled_kinds import BundledKindTakeover
 from orchestra.store.objects.admission.plugins.cluster_limits import ClusterLimits
-from orchestra.store.objects.admission.plugins.exposure import ExposureScopes
+from orchestra.store.objects.admission.plugins.exposure import ExposureScopes, keep_private
 from orchestra.store.objects.admission.plugins.namespaces import NamespaceLifecycle
 from orchestra.store.objects.admission.plugins.own_names import OwnNames
 from orchestra.store.objects.admission.plugins.protections import EnforceableProtections
@@ -219,6 +219,8 @@ class Writer:
                     wanted.metadata.ClearField("resourceVersion")
                 strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
                 strict.check_version_given(wanted)
+            if not subresource:
+                keep_private(kind, wanted, old, write_options)
             return wanted
 
         return await self._rewrite(
@@ -357,6 +359,8 @@ class Writer:
 
         def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:
             new: ObjectT = patched(kind, old, patch_type, body, write_options, parse_problems)
+            if not subresource:
+                keep_private(kind, new, old, write_options, body)
             return new
 
         # With pipelining, the patch is applied to the result of an earlier write that is not committed yet.

@@ -1,7 +1,7 @@
 """The admission plugin that records the scope of each new port and host name. See `objects/exposure`."""
 
 from collections.abc import Collection, Sequence
-from typing import Final
+from typing import Any, Final
 
 from orchestra.objects import kinds
 from orchestra.objects.exposure import notices
@@ -29,6 +29,7 @@ from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, O
 from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin, NodeSummary
 from orchestra.store.objects.admission.plugins.exposure_memories import ExposureMemories
 from orchestra.store.objects.guarded_store import GuardedStore
+from orchestra.store.objects.options import WriteOptions
 
 # A pod's controller can have a controller, as a ReplicaSet has its Deployment.
 _OWNER_LEVELS: Final = 2
@@ -182,14 +183,44 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         return found
 
 
+def keep_private(
+    kind: Kind, new: ApiObject, old: ApiObject, options: WriteOptions, patch: Any = None
+) -> None:
+    """Puts `private` back into an object that a client's update or parsed `patch` would open in passing.
+
+    `kubectl replace`, `rollout undo` and Helm replace all annotations at once. Only another choice in an
+    update, or a patch that names the annotation, is the owner's decision.
+    """
+    if old.metadata.annotations.get(EXPOSURE) != PRIVATE or not (options.manager and can_expose(kind)):
+        return
+    choice = new.metadata.annotations.get(EXPOSURE)
+    if choice != PRIVATE and not (choice if patch is None else _names_choice(patch)):
+        new.metadata.annotations[EXPOSURE] = PRIVATE
+        options.warn(
+            _warning(kind, old.metadata.namespace, old.metadata.name, "stays private", "undo that", "default")
+        )
+
+
+def _names_choice(patch: Any) -> bool:
+    """Whether a patch, which has been applied without error, names the annotation itself."""
+    if isinstance(patch, list):
+        path = "/metadata/annotations/" + EXPOSURE.replace("/", "~1")
+        return any(each.get("path") == path and each.get("op") != "test" for each in patch)
+    return EXPOSURE in ((patch.get("metadata") or {}).get("annotations") or ())
+
+
 def _places_of(nodes: Sequence[core.Node]) -> dict[str, NodePlace]:
     return {node.metadata.name: place_of(node, is_alone=len(nodes) == 1) for node in nodes}
 
 
 def _warn(request: Request[ApiObject], statement: str, purpose: str, subcommand: str) -> None:
-    name = f"{request.kind.kind.lower()}/{request.name}"
-    command = f"orchestra exposure {subcommand} -n {request.namespace} {name}"
-    request.write_options.warn(f"{name} {statement}. To {purpose}, run `{command}`")
+    text = _warning(request.kind, request.namespace, request.name, statement, purpose, subcommand)
+    request.write_options.warn(text)
+
+
+def _warning(kind: Kind, namespace: str, name: str, statement: str, purpose: str, subcommand: str) -> str:
+    name = f"{kind.kind.lower()}/{name}"
+    return f"{name} {statement}. To {purpose}, run `orchestra exposure {subcommand} -n {namespace} {name}`"
 
 
 def _refuse_futile_choice(request: Request[ApiObject]) -> None:

@@ -1,5 +1,7 @@
 """Admission records the scope of new ports and host names, and warns of those that are public."""
 
+import json
+
 import pytest
 
 from orchestra.base.errors import Forbidden, Invalid
@@ -184,6 +186,46 @@ async def test_a_vm_behind_nat_gets_a_warning_and_opens_nothing_on_later_nodes(h
     scope, [said] = await written(home.create, service("web", "NodePort"))
     assert scope == "sites:default,edge"
     assert "can reach its node port at the node edge" in said
+
+
+@pytest.mark.parametrize(
+    ("patch_type", "patch", "expected"),
+    [
+        ("merge", {"metadata": {"annotations": None}}, "private"),
+        ("strategic", {"metadata": {"annotations": {"$patch": "replace", "a": "b"}}}, "private"),
+        # As `rollout undo` does with the annotations of an old revision.
+        ("json", [{"op": "add", "path": "/metadata/annotations", "value": {"a": "b"}}], "private"),
+        ("json", [{"op": "add", "path": "/metadata/annotations", "value": {EXPOSURE: "public"}}], "private"),
+        ("merge", {"metadata": {"annotations": {EXPOSURE: None}}}, None),
+        ("merge", {"metadata": {"annotations": {EXPOSURE: "public"}}}, "public"),
+        ("json", [{"op": "remove", "path": "/metadata/annotations/orchestra.dev~1exposure"}], None),
+    ],
+)
+async def test_only_a_patch_that_names_the_choice_changes_private(home, patch_type, patch, expected):
+    await home.create(annotated(service("web", "NodePort"), {EXPOSURE: "private"}))
+    text, by_user = json.dumps(patch).encode(), WriteOptions("kubectl")
+    patched = await home.patch(kinds.SERVICE, "default", "web", patch_type, text, write_options=by_user)
+    assert exposure(patched) == (expected, None)
+
+
+async def test_a_replacement_without_a_choice_stays_private(home):
+    await home.create(annotated(ingress("web", "a.org/ web"), {EXPOSURE: "private"}))
+    said = []
+    by_user = WriteOptions("kubectl", warn=said.append)
+    assert exposure(await home.update(ingress("web", "b.org/ web"), write_options=by_user))[0] == "private"
+    assert "stays private. To undo that, run `orchestra exposure default -n default ingress/web`" in said[0]
+    opened = annotated(ingress("web", "b.org/ web"), {EXPOSURE: "public"})
+    assert exposure(await home.update(opened, write_options=by_user))[0] == "public"
+
+
+async def test_a_replaced_route_stays_private(home):
+    rest, path = Rest(home), f"/apis/{GROUP}/v1/namespaces/default/httproutes"
+    route = {"apiVersion": f"{GROUP}/v1", "kind": "HTTPRoute", "spec": {"hostnames": ["a.org"]}}
+    private = {"name": "web", "annotations": {EXPOSURE: "private"}}
+    stored = await good(rest, "POST", path, route | {"metadata": private})
+    bare = {"name": "web", "resourceVersion": stored["metadata"]["resourceVersion"]}
+    replaced = await good(rest, "PUT", f"{path}/web", route | {"metadata": bare})
+    assert replaced["metadata"]["annotations"] == {EXPOSURE: "private"}
 
 
 # -- a half-upgraded cluster -----------------------------------------------------------------------
