@@ -85,7 +85,7 @@ def connect_offered(offer: Offer, dialed: socket.socket, address: str) -> socket
 def has_local_master() -> bool:
     """Whether a master has a local socket in this network namespace, or may have one."""
     try:
-        with open("/proc/net/unix", "rb") as sockets:
+        with open("/proc/thread-self/net/unix", "rb") as sockets:
             return f" @{_PREFIX}".encode() in sockets.read()
     except OSError:
         return IS_LINUX
