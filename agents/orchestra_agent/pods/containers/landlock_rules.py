@@ -44,7 +44,7 @@ def with_landlock(spec: ContainerSpec, volumes: Iterable[VolumeMount], own: Iter
     assert spec.root.view is not None
     rules = _rules_of(spec.root.view)
     writable = [*own, *_DEVICES, *(spec.security.devices if spec.security else ())]
-    read_only = []
+    read_only: list[str] = []
     for volume in volumes:
         (read_only if volume.read_only else writable).append(volume.source)
     rules["writable"] = list(map(os.path.realpath, writable))
@@ -98,6 +98,8 @@ def _trees(path: str, private: Collection[str], listed: list[str], split_depth: 
             yield path
             return
         listed.append(path)
-    for name in os.listdir(path) if os.path.isdir(path) and os.access(path, os.R_OK) else ():
+    if not os.path.isdir(path) or not os.access(path, os.R_OK):
+        return
+    for name in os.listdir(path):
         if prefix + name not in below:
             yield from _trees(prefix + name, below, listed, split_depth)

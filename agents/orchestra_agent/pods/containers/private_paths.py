@@ -23,7 +23,7 @@ _NOBODY: Final = 65534
 # These stay hidden even if a manifest names the home itself, and also where they are links to elsewhere.
 _IN_HOME: Final = (*private_paths.STANDARD_IN_HOME, ".ssh")
 _VARIABLES: Final = ("KUBECONFIG", "ORCHESTRA_CONFIG", "ORCHESTRA_STATE_DIR")
-# Glob patterns for the sockets of container engines. Whoever can connect to one controls the machine.
+# Glob patterns for the sockets of container engines. A process that connects to one controls the machine.
 _ENGINE_SOCKETS: Final = (
     "/run/docker.sock", "/var/run/docker.sock", "/run/docker/containerd/containerd.sock",
     "/run/containerd/containerd.sock", "/run/k3s/containerd/containerd.sock", "/run/crio/crio.sock",
@@ -48,7 +48,7 @@ def find_private_paths(settings: AgentSettings, working_directory: str = "") -> 
     """`working_directory` is a container's, and may be anybody's home. It blocks. Raises: OSError."""
     own_homes = set(_own_homes())
     searched = {*own_homes, working_directory} - {""}
-    state = [
+    state: list[str | Path] = [
         *private_paths.STANDARD_PATHS,
         *neighbouring_directories(settings.data_dir.resolve()),
         *(f"{home}/{name}" for home in searched for name in _IN_HOME),
@@ -82,7 +82,9 @@ def _own_homes() -> Iterator[str]:
 def _homes_of_people() -> Iterator[str]:
     # pwd.getpwall() would ask a directory server for all of its accounts.
     path = Path("/etc/passwd")
-    for line in os.fsdecode(path.read_bytes()).splitlines() if path.exists() else ():
+    if not path.exists():
+        return
+    for line in os.fsdecode(path.read_bytes()).splitlines():
         match line.split(":"):
             case [_, _, uid, _, _, home, _] if uid.isdecimal() and home.startswith("/"):
                 if int(uid) == 0 or _FIRST_UID <= int(uid) != _NOBODY:

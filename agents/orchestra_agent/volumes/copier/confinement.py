@@ -81,6 +81,7 @@ class Confinement:
             {
                 "listed": [],
                 "readable": [*map(os.path.realpath, readable)],
+                "without_sockets": (),
                 "read_only_volumes": [],
                 "writable": writable,
             },

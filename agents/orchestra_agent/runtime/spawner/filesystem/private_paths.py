@@ -186,11 +186,10 @@ def _mask_in_container(pid: int, paths: Iterable[str]) -> None:
         return
     try:
         close_others()
-        # An import would run one of the container's files.
-        sys.meta_path.clear()
         process = syscalls.pidfd_open(pid)
         try:
             syscalls.setns(os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY), syscalls.CLONE_NEWNS)
+            # Nothing may be imported from here on, because that would run one of the container's files.
             mask_existing(paths)
         except OSError as error:
             print(f"killing process {pid}, from which a path cannot be hidden: {error}", file=sys.stderr)
