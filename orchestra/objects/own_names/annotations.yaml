@@ -181,7 +181,7 @@ sections:
         so that others can take them.
       see: reference/compose.md#stopped-containers
     orchestra.dev/exposure:
-      where: Service, Ingress, Gateway, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, a Pod or workload with hostPorts
+      where: Service, Ingress, Gateway, HTTPRoute, GRPCRoute, TLSRoute, TCPRoute, a Pod or workload
       values: public private
       by: you, `orchestra exposure`, or `orchestra compose`
       means: >-
@@ -389,6 +389,7 @@ sections:
   names:
     orchestra.dev/home:
       where: Node
+      values: true false
       by: you
       means: >-
         With `true`, a public node counts as a machine at home, and gets the pods, Secrets, volumes and TLS keys of

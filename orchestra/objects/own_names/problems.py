@@ -5,9 +5,8 @@ from typing import Final
 
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.exposure.defaults import host_ports
 from orchestra.objects.exposure.verdicts import EXPOSURE
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import ApiObject
 from orchestra.objects.own_names.catalog import WORKLOADS, Entry, catalog, entry_of
 from orchestra.objects.own_names.usages import Usage, pod_in, remove, usages_in
 from orchestra.objects.validation.violations import format_value
@@ -92,8 +91,8 @@ def _is_defaulted(obj: ApiObject, usage: Usage) -> bool:
 
 def _problem_in_object(obj: ApiObject, usage: Usage) -> str:
     """Returns why the rest of the object keeps a name in its right place from working, or ""."""
-    if usage.key == EXPOSURE and usage.kind in ("Pod", *WORKLOADS):
-        return _exposure_problem(obj, usage)
+    if usage.key == EXPOSURE and usage.path == "spec.jobTemplate.metadata.annotations":
+        return "it has no effect on a CronJob's Jobs: put it on the CronJob itself"
     if usage.path != "metadata.annotations":
         return ""
     entry = entry_of(usage.key)
@@ -109,18 +108,3 @@ def _problem_in_object(obj: ApiObject, usage: Usage) -> str:
         except CannotProtect as error:
             return str(error)
     return ""
-
-
-def _exposure_problem(obj: ApiObject, usage: Usage) -> str:
-    if usage.path == "spec.jobTemplate.metadata.annotations":
-        return "it has no effect on a CronJob's Jobs: put it on the CronJob itself"
-    pod = pod_in(obj)
-    # The pods of a workload get its choice, even those from an earlier template.
-    is_controlled_pod = kind_of(obj).kind == "Pod" and any(
-        each.controller for each in obj.metadata.ownerReferences
-    )
-    if pod is None or is_controlled_pod or any(host_ports(pod.spec)):
-        return ""
-    if pod.spec.hostNetwork:
-        return "it closes only the ports that the containers declare, and they declare none"
-    return "it has no effect without a hostPort: put it on the Service or the Ingress"

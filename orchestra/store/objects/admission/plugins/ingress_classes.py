@@ -129,5 +129,7 @@ def _refuse_unenforced(request: "Request[networking.Ingress]", class_name: str) 
             "ignores it, and serves the application to everybody"
         )
         if stored.get(key) != annotations[key] and request.write_options.manager not in ("", RESTORER):
-            raise request.forbidden(f"{why}. Use the class {OWN_CLASS}, or remove the annotation")
+            # A private Ingress that was deleted comes back as private, even without the annotation.
+            remedy = f"set the annotation to {PUBLIC}" if key == EXPOSURE else "remove the annotation"
+            raise request.forbidden(f"{why}. Use the class {OWN_CLASS}, or {remedy}")
         request.write_options.warn(why)

@@ -86,7 +86,6 @@ def test_the_names_of_others_are_left_alone(key):
             "only on the ServiceCIDR kubernetes",
         ),
         (kinds.DEPLOYMENT, "metadata.annotations", "at-most-one", "true", "put it into the pod template"),
-        (kinds.DEPLOYMENT, "metadata.annotations", "exposure", "private", "without a hostPort"),
         (kinds.DEPLOYMENT, "spec.template.metadata.annotations", "at-most-one", "yes", 'not "yes"'),
         (kinds.DEPLOYMENT, "spec.template.metadata.annotations", "sleep-after", "5m", "on the kind Pod"),
         (kinds.DEPLOYMENT, "spec.template.spec.nodeSelector", "sit", "home", '"orchestra.dev/site"'),
@@ -110,6 +109,7 @@ def test_a_name_without_effect_is_a_problem(kind, place, name, value, expected):
     ("kind", "place", "key", "value"),
     [
         (kinds.INGRESS, "metadata.annotations", "orchestra.dev/sign-in", "group:family"),
+        (kinds.DEPLOYMENT, "metadata.annotations", "orchestra.dev/exposure", "private"),
         (kinds.POD, "metadata.annotations", "orchestra.dev/devices.app", "/dev/snd"),
         (kinds.POD, "metadata.annotations", "state.orchestra.dev/app", "stopped"),
         (kinds.POD, "spec.nodeSelector", "orchestra.dev/site", "home"),
