@@ -12,7 +12,7 @@ from orchestra.control.agents.health.crash_detection import ATTEND_SECONDS
 from orchestra.control.controllers.framework.liveness import NodeState
 from orchestra.hosts.local.addresses import free_port
 from orchestra.objects.pods.fencing import AT_MOST_ONE, safe_after_ns
-from orchestra.pb import core
+from orchestra.pb import core, node
 from orchestra_agent.agent import Agent
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.masters.session.registration import boot_time_ns
@@ -47,8 +47,10 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
             secret = core.Secret(data={"word": b"sesame"})
             secret.metadata.name, secret.metadata.namespace = "key", "default"
             await master.client.create(secret)
+            await master.client.create(node.RuntimeClass(metadata={"name": "usual"}, handler="runc"))
             for name, policy in (("stays", "Always"), ("goes", "Always"), ("once", "Never")):
                 wanted = pod(name, ["sh", "-c", f'echo {name} $WORD >> "{marks}"; exec sleep 1000'], policy)
+                wanted.spec.runtimeClassName = "usual" if name == "stays" else ""
                 word = wanted.spec.containers[0].env.add(name="WORD").valueFrom.secretKeyRef
                 word.localObjectReference.name, word.key = "key", "word"
                 await master.client.create(wanted)

@@ -5,17 +5,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from orchestra.base.errors import ApiError
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.objects.pods.service_accounts import projected_certificates
 from orchestra.pb import core
 from orchestra_agent.node import user_ids
-from orchestra_agent.node.facts import enforces_selinux
 from orchestra_agent.pod_model.lifecycle import events, resize
 from orchestra_agent.pod_model.lifecycle.states import PodState
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 from orchestra_agent.pod_model.spec.devices import uses_devices
-from orchestra_agent.pod_model.spec.restrictions import why_no_sandbox
 from orchestra_agent.pods.containers.pod_images import PodImages
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.pressure_admission import pressure_failure
@@ -140,19 +137,8 @@ class PodProvisioner:
 
     async def open(self) -> None:
         """Prepares the devices, and opens the sandbox."""
-        if why := await self._why_no_sandbox():
-            await self._send(events.SandboxFailed(why))
-        elif self.devices is None or await self.devices.prepare():
+        if self.devices is None or await self.devices.prepare():
             await self.sandbox.open(self._network)
-
-    async def _why_no_sandbox(self) -> str:
-        pod = self.sandbox.pod
-        name = pod.spec.runtimeClassName
-        try:
-            handler = await self._context.runtime_handler(name) if name else ""
-        except ApiError as error:
-            return f'Failed to create pod sandbox: cannot read RuntimeClass "{name}": {error}'
-        return why_no_sandbox(pod, handler, enforces_selinux=enforces_selinux())
 
     def stop_waiting(self) -> None:
         """Makes `open` stop waiting for the node's address, its lease or the pod's devices."""

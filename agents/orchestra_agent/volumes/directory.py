@@ -10,6 +10,7 @@ DATA_DIR/pods/<namespace>_<name>_<uid>/ contains:
     certificates/                 the keys and certificates of podCertificate sources, for a restarted agent
     user-ids                      the first host uid of the pod's user namespace, if it has one
     revision                      a resourceVersion of the pod, which the node's stored copy of it lacks
+    runtime-handler               the handler of the pod's RuntimeClass, once the node has accepted it
     logs/<container>/<run>.log    logs; `logs` may instead be a symlink, see node_logs.py and `log_offset`
     work/<container>              the default working directory of a container that has no image
     root/<container>.<run>        a container's writable overlayfs layer
@@ -247,6 +248,19 @@ class PodDirectory:
             return int((self.path / "revision").read_bytes())
         except (OSError, ValueError):
             return 0
+
+    def saved_handler(self) -> str:
+        """Returns what `save_handler` has saved, or ""."""
+        try:
+            return (self.path / "runtime-handler").read_text()
+        except FileNotFoundError:
+            return ""
+
+    def save_handler(self, handler: str) -> None:
+        """Saves the handler of the pod's RuntimeClass, unless the disk is full."""
+        if not self.saved_handler():
+            with contextlib.suppress(OSError):
+                (self.path / "runtime-handler").write_text(handler)
 
     def remove(self) -> None:
         """Removes the pod's directory and logs, except for files that the agent may not delete."""

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.objects.pods.dns import hostname_of
 from orchestra.objects.pods.fencing import needs_lease, needs_long_lease
@@ -20,10 +21,12 @@ from orchestra.objects.pods.phases import PREDECESSORS
 from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import core
 from orchestra_agent.node import user_ids as ids
+from orchestra_agent.node.facts import enforces_selinux
 from orchestra_agent.node.operations import OPERATIONS
 from orchestra_agent.pod_model.lifecycle import events, instructions
 from orchestra_agent.pod_model.spec.etc_files import ClusterDns, pod_files
 from orchestra_agent.pod_model.spec.resources import limits_of_pod
+from orchestra_agent.pod_model.spec.restrictions import why_no_sandbox
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.sandboxes.network_attachment import NetworkAttachment
 from orchestra_agent.runtime.contract import ResourceLimits, RuntimeFailure, RuntimeLost, SandboxSpec
@@ -104,12 +107,32 @@ class PodSandbox:
     def _title(self) -> str:
         return f"{self.pod.metadata.namespace}/{self.pod.metadata.name}"
 
+    async def _why_no_sandbox(self) -> str:
+        """Returns why the node cannot confine the pod as it asks, or "".
+
+        A handler that has passed is saved, so that the pod starts after a reboot without a master.
+        """
+        name = self.pod.spec.runtimeClassName
+        if not name:
+            return why_no_sandbox(self.pod, "", enforces_selinux=enforces_selinux())
+        try:
+            handler = self._directory.saved_handler() or await self._context.runtime_handler(name)
+        except ApiError as error:
+            return f'Failed to create pod sandbox: cannot read RuntimeClass "{name}": {error}'
+        why = why_no_sandbox(self.pod, handler, enforces_selinux=enforces_selinux())
+        if not why:
+            self._directory.save_handler(handler)
+        return why
+
     async def _open(self, network: NetworkAttachment) -> bool:
-        """Opens the sandbox. Returns False if the worker tears the pod down during a wait."""
+        """Opens the sandbox. Returns False if it is refused, or the pod is torn down during a wait."""
         settings = self._context.settings
         runtime = self._context.runtime
         # The directories are created here, not in the constructor, so that a failure is retried.
         await in_daemon_thread(partial(self._directory.make, self.pod, logs_in=settings.node_log_dir))
+        if why := await self._why_no_sandbox():
+            await self._send(events.SandboxFailed(why))
+            return False
         if PREDECESSORS in self.pod.metadata.annotations:
             from orchestra_agent.pods.sandboxes.predecessors import take_over
 
