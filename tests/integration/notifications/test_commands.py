@@ -6,9 +6,13 @@ import json
 import ssl
 import sys
 
+from orchestra.base.clock import SystemClock
+from orchestra.control.insight.notifications.channel import Channel
 from orchestra.control.insight.notifications.delivery import send_message
 from orchestra.control.insight.notifications.messages import Message
+from orchestra.control.insight.notifications.stored_state import ChannelState
 from orchestra.hosts.local.addresses import free_port
+from orchestra.objects.findings.notifications import read_destination
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.notifications.receiver import receiving
@@ -80,6 +84,22 @@ async def test_destinations_mutes_and_the_heartbeat():
         await run(f"notify heartbeat {url}/alive")
         assert "/alive" in receiver.paths
         assert "swordfish" not in str(receiver.messages)
+
+
+async def test_a_tested_url_without_a_server_is_invalid_before_a_message_is_due():
+    destination = read_destination({"url": b"ntfy://alerts"})
+    state = ChannelState(tested=destination.test)
+    channel = Channel("old", destination, state, SystemClock(), lambda: None, lambda _: False)
+    async with asyncio.timeout(60):
+        await channel.run()
+    assert channel.is_invalid
+    assert "ntfys://ntfy.sh/TOPIC" in state.failure
+
+
+async def test_checking_a_url_sends_nothing():
+    async with receiving() as receiver:
+        assert await send_message(f"ntfy://{receiver.address}/topic", None) is None
+    assert receiver.paths == []
 
 
 async def test_status_is_json_also_without_a_cluster():

@@ -94,8 +94,9 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
     if any(name not in _PARAMETERS and not name.startswith(_PASSED_ON) for name in settings.get("qsd", ())):
         return Failure(f"the URL may have only these parameters: {', '.join(_PARAMETERS)}", is_invalid=True)
     if not is_http and scheme not in FIXED_SERVER_SCHEMES and _falls_back_to_other_server(url, settings):
-        example = "USER:PASSWORD@HOST/TOPIC" if scheme.startswith("ntfy") else "USER:PASSWORD@HOST/TARGET"
-        return Failure(f"the URL names no server of its service: write {scheme}://{example}", is_invalid=True)
+        target = "TOPIC, or ntfys://ntfy.sh/TOPIC" if scheme.startswith("ntfy") else "TARGET"
+        example = f"{scheme}://USER:PASSWORD@HOST/{target}"
+        return Failure(f"the URL names no server of its service: write {example}", is_invalid=True)
     asset = apprise.AppriseAsset(
         app_id="Orchestra", app_desc="Orchestra", image_url_mask="", async_mode=False
     )
@@ -104,10 +105,12 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
     return malformed if service is None else service
 
 
-def _send(url: str, message: Message) -> Failure | None:
+def _send(url: str, message: Message | None) -> Failure | None:
     service = load_service(url)
     if isinstance(service, Failure):
         return service
+    if message is None:
+        return None
     listener = _FailureListener(logging.WARNING)
     logging.getLogger("apprise").addHandler(listener)
     # A service without titles gets the title, with some markup, as a part of the body.
@@ -126,7 +129,7 @@ def _exit_with_master() -> None:
 def main() -> None:
     url, message = json.loads(sys.stdin.readline())
     threading.Thread(target=_exit_with_master, daemon=True).start()
-    json.dump(_send(url, Message(*message)), sys.stdout)
+    json.dump(_send(url, Message(*message) if message else None), sys.stdout)
 
 
 if __name__ == "__main__":

@@ -54,6 +54,11 @@ class Channel:
         return self._clock.wall_ns() // NS_PER_SECOND
 
     async def run(self) -> None:
+        # An earlier release may have tested a URL that is invalid here. That must show before an alert.
+        if self.state.tested == self.destination.test and not self.destination.is_heartbeat:
+            failure = await send_message(self.destination.url, None)
+            if failure is not None and failure.is_invalid:
+                self._record(failure)
         while not self.is_invalid:
             await self.surveyed.wait()
             self.surveyed.clear()

@@ -17,7 +17,8 @@ _MESSAGE_SECONDS: Final = 60
 _HEARTBEAT_SECONDS: Final = 15
 
 
-async def send_message(url: str, message: Message) -> Failure | None:
+async def send_message(url: str, message: Message | None) -> Failure | None:
+    """Without a message, this only checks the URL."""
     if importlib.util.find_spec("apprise") is None:
         return Failure("the leading master lacks the Python library apprise")
     try:
