@@ -80,6 +80,8 @@ class AgentSettings:
     node_log_dir: Path | None = None
     # The folder that pods see as /var/lib/kubelet. None means `kubelet` in the data directory.
     kubelet_dir: Path | None = None
+    # Where a member of the mesh saves its nftables table, for `orchestra service guard` at the next boot.
+    guard_file: Path | None = None
     # HOST:PORT at which to serve Prometheus metrics. With "", the code for metrics is not even imported.
     metrics_listen: str = ""
     # The limit on the processes and threads of one pod, or 0 for no limit.

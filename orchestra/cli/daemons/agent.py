@@ -137,6 +137,16 @@ def _kubelet_dir(options: Any) -> Path | None:
     return Path("/var/lib/kubelet") if _is_system_service(options) else None
 
 
+def _guard_file(options: Any) -> Path | None:
+    """Returns the file that `orchestra service guard` loads, if the agent has the service's --config."""
+    from orchestra.hosts.services.layout import AGENT, ServiceLayout
+    from orchestra_agent.node import user_ids
+
+    config = Path(options.config).absolute()
+    layouts = (ServiceLayout(AGENT, root) for root in config.parents if not user_ids.host_uid())
+    return next((each.guard_rules for each in layouts if each.config == config), None)
+
+
 def _is_system_service(options: Any) -> bool:
     """Whether the agent uses the system service's data directory, and root has started it."""
     from orchestra.hosts.services.layout import AGENT, DATA_DIRS
@@ -198,6 +208,7 @@ def settings_of(options: Any, given_flags: set[str]) -> "AgentSettings":
         deleted_log_bytes_max=parse_log_size(options.deleted_pod_log_max_size, "deleted-pod-log-max-size"),
         node_log_dir=_node_log_dir(options),
         kubelet_dir=_kubelet_dir(options),
+        guard_file=_guard_file(options),
         backoff_initial_ms=min(_RESTART_FIRST_MS, restart_max_ms),
         backoff_max_ms=restart_max_ms,
         shutdown_seconds=options.shutdown_grace_period,

@@ -59,6 +59,8 @@ class ServiceLayout:
         # The unit or init script that runs `orchestra service guard` at boot. Only an agent has one.
         self.guard_unit = root / f"etc/systemd/system/{name}-guard.service"
         self.guard_script = root / f"etc/init.d/{name}-guard"
+        # The nft commands that it loads. They are not in the data directory, which may be mounted later.
+        self.guard_rules = root / f"etc/orchestra/{role}-guard.nft"
         # Without systemd, Orchestra's own supervisor (`supervisor.py`) runs the service and restarts it. Only
         # then do these exist: the supervisor's state and sd_notify socket, and the current and previous log.
         self.state = root / f"run/{name}.state"

@@ -10,8 +10,9 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from orchestra.base.addresses import MIRROR_PORTS
+from orchestra.hosts.services.layout import AGENT, ServiceLayout
 from orchestra.objects.exposure.policy import ROUTED_NETWORKS
-from orchestra_agent.network.mesh import files, keys
+from orchestra_agent.network.mesh import keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of
@@ -189,21 +190,28 @@ def can_send(cluster: SitesCluster, machine: str, other: str) -> bool:
     return True
 
 
-def run_guard(cluster: SitesCluster, machine: str) -> None:
-    """Runs `orchestra service guard` with an /etc that has only the agent's settings."""
-    script = 'mount -t tmpfs etc /etc; mkdir /etc/orchestra; echo "$0" >/etc/orchestra/agent.yaml; exec "$@"'
+def run_guard(cluster: SitesCluster, machine: str, layout: ServiceLayout) -> None:
+    """Runs `orchestra service guard` with the layout's /etc, before the agent's data directory is mounted."""
+    script = 'mount --bind "$0" /etc; mount -t tmpfs data "$1"; shift; exec "$@"'
+    folders = map(str, (layout.root / "etc", cluster.directory / machine))
     command = (sys.executable, "-P", "-c", ORCHESTRA, "service", "guard", "agent")
-    cluster.run(
-        machine, "unshare", "-m", "sh", "-ec", script, f"data-dir: {cluster.directory / machine}", *command
-    )
+    cluster.run(machine, "unshare", "-m", "sh", "-ec", script, *folders, *command)
 
 
 def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: Path):
     with SitesCluster(tmp_path, [Lan("home", ["pi1", "pi2", "container"])]) as cluster:
-        cluster.up(["pi1"], ["pi1", "pi2"])
+        service = ServiceLayout(AGENT, tmp_path / "root")
+        service.config.parent.mkdir(parents=True)
+        service.config.write_text("{}")
+        # An earlier cluster has left this.
+        service.guard_rules.touch()
+        cluster.up(["pi1"], ["pi1"])
+        cluster.start_agent("pi2", f"--config={service.config}")
+        cluster.wait_for_nodes("pi2")
         pods = cluster.run_pods("pi1", "pi2")
         wait_for_pods_to_connect(cluster, pods)
         assert members(cluster) == {}
+        assert not service.guard_rules.exists()
         assert not (tmp_path / "pi1" / "mesh").exists()
         # Only the mesh is to stop the outsider below.
         cluster.cli("annotate", "servicecidr", "kubernetes", f"{ROUTED_NETWORKS}=192.168.1.0/24")
@@ -239,9 +247,9 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
             cluster.run("pi2", "ip", "rule", "flush", "protocol", "79")
             cluster.run("pi2", "nft", "flush", "ruleset")
             assert can_send(cluster, "pi2", "pi1")
-            run_guard(cluster, "pi2")
+            run_guard(cluster, "pi2", service)
             assert not can_send(cluster, "pi2", "pi1")
-            cluster.start_agent("pi2")
+            cluster.start_agent("pi2", f"--config={service.config}")
             until(lambda: can_send(cluster, "pi2", "pi1"))
             assert not is_visible_on_the_lan(connection)
 
@@ -264,7 +272,7 @@ def test_a_running_cluster_on_one_lan_switches_to_encryption_and_back(tmp_path: 
                             "orchestra-mesh" not in cluster.run(machine, "nft", "list", "tables")
                         )
                     )
-                    until(lambda machine=machine: not files.guard_path(tmp_path / machine).exists())
+                    until(lambda: not service.guard_rules.exists())
                     assert "orchw" not in cluster.run(machine, "ip", "link")
                     assert "proto 79" not in cluster.run(machine, "ip", "rule")
                 outsider.sendto(b"afterwards", (pods["pi2"], DATAGRAM_PORT))

@@ -16,3 +16,11 @@ class MeshContext(NamedTuple):
     address: NodeAddress
     # Is called when the mesh's error or the node's public keys have changed.
     on_change: Callable[[], None]
+
+    def delete_saved_guard(self) -> bool:
+        """Keeps the next boot from blocking plaintext. Returns whether it would have. Raises: OSError."""
+        path = self.settings.guard_file
+        if path is None or not path.exists():
+            return False
+        path.unlink()
+        return True

@@ -2,11 +2,8 @@
 
 Besides the node's keys, the folder may have an invitation: the list of the mesh's members, brought to a
 machine that cannot reach any master without the mesh. The agent uses it until a master sends a newer list.
-
-It also has a copy of `guard.py`'s table, which the init system loads at boot, before the network is up.
 """
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +12,6 @@ from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.data_dir import MESH_FOLDER, MESH_INVITATION_FILE
 
 FOLDER: Final = MESH_FOLDER
-_GUARD_FILE: Final = "guard.nft"
 
 
 def write(data_dir: Path, name: str, data: bytes) -> None:
@@ -27,12 +23,3 @@ def write(data_dir: Path, name: str, data: bytes) -> None:
 def save_invitation(data_dir: Path, mesh: pb.Mesh) -> None:
     """Saves an invitation. The agent reads it when it starts."""
     write(data_dir, MESH_INVITATION_FILE, mesh.SerializeToString())
-
-
-def save_guard(data_dir: Path, commands: Sequence[str]) -> None:
-    write(data_dir, _GUARD_FILE, "\n".join(commands).encode())
-
-
-def guard_path(data_dir: Path) -> Path:
-    """Returns the path of the saved nft commands. The file exists only while the node is a member."""
-    return data_dir / FOLDER / _GUARD_FILE

@@ -100,12 +100,11 @@ class MeshMembership:
         except (OSError, ValueError) as error:
             log.warning("ignoring the invitation to the mesh", path=self._invitation, why=error)
         if not topology.mesh and self._invitation.parent.exists() and owns_network():
-            from orchestra_agent.network.mesh import files
-
             # The mesh may have ended just before the previous agent process did.
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
-            files.guard_path(self._context.settings.data_dir).unlink(missing_ok=True)
+        if not topology.mesh:
+            self._context.delete_saved_guard()
 
     def _read_invitation(self) -> bytes:
         """Returns the invitation. Blocks. Raises: OSError, or ValueError if this node cannot use it."""

@@ -22,8 +22,9 @@ from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.linux.wireguard import OVERHEAD_BYTES, peer_changes
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.network import devices
-from orchestra_agent.network.mesh import files, guard, keys, other_vpns, routes
+from orchestra_agent.network.mesh import guard, keys, other_vpns, routes
 from orchestra_agent.network.mesh.context import MeshContext
 from orchestra_agent.network.mesh.device import WireGuardDevice
 from orchestra_agent.network.mesh.endpoint_names import EndpointNames
@@ -200,12 +201,11 @@ class NodeMesh(Actor):
             self._context.on_change()
 
     async def _leave(self) -> None:
-        saved_guard = files.guard_path(self._context.settings.data_dir)
-        if self._finder is not None or self._context.address.mesh_address or saved_guard.exists():
+        was_guarded = self._context.delete_saved_guard()
+        if self._finder is not None or self._context.address.mesh_address or was_guarded:
             self.close()
             await self._context.address.use_mesh_address("")
             await in_thread(devices.remove_mesh, self._context.names)
-            saved_guard.unlink(missing_ok=True)
             self._finder = None
             self._guard_commands = []
 
@@ -286,9 +286,10 @@ class NodeMesh(Actor):
             self._save_guard()
 
     def _save_guard(self) -> None:
+        path = self._context.settings.guard_file
         try:
-            if not self._is_guard_saved:
-                files.save_guard(self._context.settings.data_dir, self._guard_commands)
+            if path is not None and not self._is_guard_saved:
+                replace_file(SystemDisk(), path, "\n".join(self._guard_commands).encode())
                 self._is_guard_saved = True
         except OSError as error:
             # A full disk must not end the mesh. The next repair tries again.
