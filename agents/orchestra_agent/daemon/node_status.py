@@ -13,7 +13,14 @@ from orchestra.objects.pods.isolation import (
     OPTIONS_REVISION_LABEL,
     USER_NAMESPACES_LABEL,
 )
-from orchestra.objects.pods.network import HOST, HOST_NAMESPACE, HOST_NETWORK_LABEL, NETWORK_LABEL
+from orchestra.objects.pods.network import (
+    FIREWALL,
+    HOST,
+    HOST_NAMESPACE,
+    HOST_NETWORK_LABEL,
+    NETWORK_LABEL,
+    PORTS_CLOSED,
+)
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.condition import open_pod_ports
@@ -173,6 +180,10 @@ class NodeStatus:
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
         pod_network_conditions = [self._network.condition(), self._network.policies_condition()]
         pod_network_conditions += open_pod_ports(self._network.pods.port_guards.unguarded.values())
+        if message := self._network.firewall.closed_ports:
+            pod_network_conditions.append(
+                core.NodeCondition(type=PORTS_CLOSED, status="True", reason=FIREWALL, message=message)
+            )
         for each in pod_network_conditions:
             each.lastHeartbeatTime.CopyFrom(network.lastHeartbeatTime)
             each.lastTransitionTime.CopyFrom(network.lastTransitionTime)

@@ -103,7 +103,7 @@ class NodeNetwork:
         self._rules = self.pods.rules
         self._rules.on_error = self._report_condition
         self.firewall = FirewallMonitor(
-            self.pods, self._report_condition, lambda event: listener.record_event(None, event)
+            self.pods, self._report_change, lambda event: listener.record_event(None, event)
         )
         self.policies = self.pods.policies
         self.policies.save = listener.save_policies
@@ -121,7 +121,7 @@ class NodeNetwork:
         # Held while the layout changes, and by the background tasks that need it to stay the same.
         self.layout_lock = asyncio.Lock()
         # The mesh needs no pod network, because masters may depend on it.
-        mesh_context = MeshContext(settings, self._names, self.topology, address, self._on_mesh_change)
+        mesh_context = MeshContext(settings, self._names, self.topology, address, self._report_change)
         self.mesh = MeshMembership(mesh_context, self.firewall.accept)
         peers = PeerRoutes(always_vxlan=self._always_vxlan)
         self.routes = NodeRoutes(
@@ -419,9 +419,9 @@ class NodeNetwork:
 
     # -- the condition -----------------------------------------------------------------------------
 
-    def _on_mesh_change(self) -> None:
+    def _report_change(self) -> None:
         self._report_condition()
-        # The node's report also has its WireGuard keys.
+        # The node's report also has its WireGuard keys, and the condition PortsClosed.
         self._listener.conditions_changed()
 
     def _report_condition(self) -> None:

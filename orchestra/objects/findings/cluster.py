@@ -15,7 +15,7 @@ from orchestra.objects.nodes.crashing_actors import ACTORS_CRASHING
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_of_service
 from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL, OLD_FILE_VIEW
-from orchestra.objects.pods.network import OPEN_POD_PORTS
+from orchestra.objects.pods.network import OPEN_POD_PORTS, PORTS_CLOSED
 from orchestra.objects.pods.path_faults import PathFaultType, faults_in
 from orchestra.objects.pods.readiness import is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
@@ -41,6 +41,11 @@ _CONDITIONS: Final = {
     # Orchestra's own conditions: whether the pod network works, whether containers' resource limits are
     # enforced, and whether containers run in Linux namespaces.
     ("PodNetwork", "False"): ("the pod network does not work", _RUN_DOCTOR_THERE),
+    (PORTS_CLOSED, "True"): (
+        "a firewall rule closes ports of Services and pods",
+        "accept each port in an earlier rule, as with `iptables -I INPUT -p tcp --dport 443 -j ACCEPT`, "
+        'or move the rule to nftables ("Firewalls" in docs/concepts/network.md)',
+    ),
     ("LimitsEnforced", "False"): ("limits do not hold", _RUN_DOCTOR_THERE),
     ("PodsIsolated", "False"): ("pods are not isolated", "run the agent as root, without --runtime=host"),
     (ACTORS_CRASHING, "True"): (
@@ -220,7 +225,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
-                if each.type == ACTORS_CRASHING or (
+                if each.type in (ACTORS_CRASHING, PORTS_CLOSED) or (
                     each.type == "PodNetwork" and each.reason != "HostNetwork"
                 ):
                     broken.add((each.type, each.status))

@@ -28,6 +28,8 @@ HOST_NAMESPACE: Final = "namespace"
 POD_NETWORK: Final = "PodNetwork"
 # The reason of the condition PodNetwork if the node's firewall has begun to drop pods' packets.
 FIREWALL: Final = "Firewall"
+# This node condition exists only while ports are closed because the agent cannot apply a firewall rule.
+PORTS_CLOSED: Final = "PortsClosed"
 # The reason of the condition PodNetwork on a node whose agent runs as an ordinary user in a user namespace.
 # Programs outside the agent's namespaces cannot reach its pod network.
 USER_NAMESPACE: Final = "UserNamespace"

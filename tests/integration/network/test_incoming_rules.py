@@ -352,7 +352,8 @@ async def test_the_monitor_follows_changes_and_reports_what_it_cannot_apply(mach
     events = []
     links = PodLinks()
     links.layout = LAYOUT
-    monitor = FirewallMonitor(links, lambda: None, events.append)
+    reported = []
+    monitor = FirewallMonitor(links, lambda: reported.append(monitor.closed_ports), events.append)
     await links.rules.set_layout(LAYOUT)
     target = NatTarget(Rank.NODE, (Address(POD[4], POD_PORT),))
     links.rules.set_extra_frontends("web", lambda _: {NatFrontend(LAYOUT.address, TCP, 8081): target})
@@ -367,6 +368,9 @@ async def test_the_monitor_follows_changes_and_reports_what_it_cannot_apply(mach
         assert event.reason == "FirewallRuleNotApplied"
         assert event.message.startswith("IPv4 port 8081/tcp is closed")
         assert "--dport 8081 -m recent" in event.message
+        assert "--dport 8081 -m recent" in reported[-1]
+        load(["-A INPUT -p tcp --dport 8081 -j ACCEPT", *limited])
+        await until(lambda: not reported[-1])
         load([])
         await until(lambda: "orchestra-incoming" not in run("nft", "list", "tables"))
     finally:

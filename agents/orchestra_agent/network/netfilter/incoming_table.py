@@ -217,25 +217,38 @@ class _Search:
 
     def visit(
         self, chain: str, ports: frozenset[Port], is_explicit: bool, doubt: Rule | None, depth: int
-    ) -> None:
-        """Follows the packets for `ports` through a chain. `doubt` is an unknown jump that has led there."""
+    ) -> frozenset[Port]:
+        """Follows the packets for `ports` through a chain, and returns the ports whose packets may come back.
+
+        `doubt` is an unknown jump that has led there.
+        """
+        returned: frozenset[Port] = frozenset()
         for rule in _effective_rules(self._chains, chain):
             self._visits += 1
             if self._visits > _VISITS_MAX or depth > _DEPTH_MAX:
-                return
+                break
             matched = ports
             if rule.ports != ALL_PORTS or rule.protocols != ALL_PROTOCOLS:
                 matched = frozenset(port for port in ports if rule.has_port(*port))
             if not matched:
                 continue
             cause = doubt or (rule if rule.has_unknown_match else None)
+            unaccepted = frozenset() if rule.target == "ACCEPT" else matched
             if rule.target in self._chains:
-                self.visit(rule.target, matched, is_explicit or rule.is_specific, cause, depth + 1)
+                unaccepted = self.visit(
+                    rule.target, matched, is_explicit or rule.is_specific, cause, depth + 1
+                )
             elif rule.target not in ("ACCEPT", "RETURN"):
                 self._note_denial(rule, matched, is_explicit or rule.is_specific, cause)
             leaves_chain = rule.is_goto or rule.target == "RETURN"
             if cause and (rule.target == "ACCEPT" or (leaves_chain and cause is rule)):
                 self._exceptions[cause.text] = self._exceptions.get(cause.text, frozenset()) | matched
+            if leaves_chain:
+                returned |= matched
+            names_clients = rule.interfaces or rule.sources or rule.source_ports != ALL_PORTS
+            if not (cause or names_clients or rule.destinations):
+                ports -= matched - unaccepted
+        return ports | returned
 
     def _note_denial(self, rule: Rule, ports: frozenset[Port], is_explicit: bool, cause: Rule | None) -> None:
         if cause or rule.target not in _DENIALS:

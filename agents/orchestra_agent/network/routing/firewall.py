@@ -53,7 +53,7 @@ _FIREWALLD_RETRY_SECONDS: Final = 60.0
 class FirewallMonitor:
     """Repeats the check whenever another program changes the machine's firewall rules.
 
-    It calls `on_change` when `problem` changes, and `record_event` with Events about the node.
+    It calls `on_change` when `problem` or `closed_ports` changes, and `record_event` with the node's Events.
     """
 
     def __init__(
@@ -71,6 +71,8 @@ class FirewallMonitor:
         self._audit_at = 0.0
         # A message for users about the packets that the firewall drops, or "" if it drops none.
         self.problem = ""
+        # The first of the current warnings about the incoming rules, or "".
+        self.closed_ports = ""
         # The ports from the latest call of `open_ports`. Before the first call it is None, and `check` leaves
         # the agent's existing rules for ports in iptables, so that a restart does not close those ports.
         self._ports: frozenset[int] | None = None
@@ -138,6 +140,10 @@ class FirewallMonitor:
         except OSError as error:
             log.warning("cannot compare the firewall's rules with the node's ports", why=error)
             return
+        closed_ports = warnings[0] if warnings else ""
+        if closed_ports != self.closed_ports:
+            self.closed_ports = closed_ports
+            self._on_change()
         self._warned_at = {
             message: at
             for message, at in self._warned_at.items()
@@ -147,7 +153,8 @@ class FirewallMonitor:
             if message not in self._warned_at:
                 self._warned_at[message] = now
                 log.warning(message)
-                self._record_event(RecordEvent("Warning", "FirewallRuleNotApplied", message, container=""))
+                text = f'{message} ("Firewalls" in docs/concepts/network.md)'
+                self._record_event(RecordEvent("Warning", "FirewallRuleNotApplied", text, container=""))
 
     async def check(self, layout: NetworkLayout, *, only_primary_family: bool = False) -> str:
         """Adds the accept rules. Returns a message about packets that are still dropped, or "".

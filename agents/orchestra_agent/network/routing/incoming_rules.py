@@ -81,7 +81,7 @@ class IncomingRules:
                 except (OSError, ValueError) as error:
                     table.error = (
                         f"cannot apply the firewall's current IPv{version} rules to the ports of Services "
-                        f'and pods, which may be closed: {error} ("Firewalls" in docs/concepts/network.md)'
+                        f"and pods, which may be closed: {error}"
                     )
                     if family is None:
                         continue
@@ -114,8 +114,7 @@ class IncomingRules:
                 unapplied = unapplied_rules(table.chains, ports)
                 messages += (
                     f"IPv{version} port {port}/{PROTOCOL_NAMES[protocol]} is closed to more clients than the "
-                    f"firewall denies, because the agent cannot apply the rule `{rule[:_RULE_CHARS]}` to it: "
-                    'use addresses, interfaces and ports instead ("Firewalls" in docs/concepts/network.md)'
+                    f"firewall denies, because the agent cannot apply the rule `{rule[:_RULE_CHARS]}` to it"
                     for rule, (protocol, port) in list(unapplied.items())[:_REPORTS_MAX]
                 )
         return messages

@@ -27,7 +27,7 @@ from orchestra.objects.nodes.disk_failure import DISK_FAILURE
 from orchestra.objects.nodes.images import largest_images
 from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME, OLD_FILE_VIEW
-from orchestra.objects.pods.network import OPEN_POD_PORTS, POD_NETWORK, POLICIES_ENFORCED
+from orchestra.objects.pods.network import OPEN_POD_PORTS, POD_NETWORK, POLICIES_ENFORCED, PORTS_CLOSED
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.objects.volumes import MIRRORS_SUPPORTED
 from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
@@ -44,11 +44,13 @@ LABEL_ARCH: Final = "kubernetes.io/arch"
 LABEL_OS: Final = "kubernetes.io/os"
 # Lists the extended resources that the agent has declared, so that they can be removed later.
 ANNOTATION_RESOURCES: Final = "orchestra.dev/agent-resources"
+# These conditions exist only while an agent's reports have them.
+_PASSING_CONDITIONS: Final = {ACTORS_CRASHING, OLD_FILE_VIEW, OPEN_POD_PORTS, PORTS_CLOSED}
 # The Node conditions that agents may set. Only the node lifecycle controller sets Ready.
 AGENT_CONDITIONS: Final = (
     "MemoryPressure", "DiskPressure", "PIDPressure", "PodsIsolated", "LimitsEnforced", "NetworkUnavailable",
-    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS,
-    OLD_FILE_VIEW, OPEN_POD_PORTS,
+    POD_NETWORK, POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS,
+    *_PASSING_CONDITIONS,
 )  # fmt: skip
 _INSTANCE_CHARS_MAX: Final = 128
 # How long admission webhooks may take each time that `write_node` writes the Node. It is short, because a
@@ -246,8 +248,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
         update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
-    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, ACTORS_CRASHING, *REBOOT_CONDITIONS}
-    optional |= {OLD_FILE_VIEW, OPEN_POD_PORTS}
+    optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS, *_PASSING_CONDITIONS}
     _remove_unreported(node, optional, register.conditions)
     _update_images(node, register.images)
     _update_kubelet_port(node, register.kubelet_port)
@@ -313,7 +314,7 @@ def _remove_unreported(node: core.Node, types: set[str], reported: Iterable[core
 def update_report(node: core.Node, report: agent.NodeReport) -> bool:
     """Merges a NodeReport into the Node's status. Returns whether anything changed."""
     changed = update_conditions(node, report.conditions)
-    changed |= _remove_unreported(node, {OPEN_POD_PORTS, ACTORS_CRASHING, OLD_FILE_VIEW}, report.conditions)
+    changed |= _remove_unreported(node, _PASSING_CONDITIONS, report.conditions)
     changed |= _update_devices(node, report)
     if report.HasField("images"):
         changed |= _update_images(node, report.images)

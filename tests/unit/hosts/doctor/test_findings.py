@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
+from orchestra.control.agents.nodes.registration import update_report
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
@@ -21,7 +22,7 @@ from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.fleet.preflight import installation_findings
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings import cluster
-from orchestra.pb import core
+from orchestra.pb import agent_v1_pb2, core
 
 BOTH, NODE = MachinePurpose(), MachinePurpose(frozenset([AGENT]))
 
@@ -153,6 +154,18 @@ def test_a_blocked_tunnel_is_fatal_where_it_is_used(network: str, flag: str, is_
     assert [
         (at, each.is_fatal) for at, each in blocked_port_findings(peers, [ProbePath(0, 1, VXLAN_PORT)])
     ] == [(1, is_fatal)]
+
+
+def test_ports_that_a_firewall_rule_closes_are_shown_with_a_remedy() -> None:
+    node = core.Node(metadata={"name": "n"}, status={"conditions": [{"type": "Ready", "status": "True"}]})
+    closed = core.NodeCondition(type="PortsClosed", status="True", message="port 443/tcp is closed")
+    update_report(node, agent_v1_pb2.NodeReport(conditions=[closed]))
+    (finding,) = cluster.node_findings([node])
+    assert closed.message in finding.problem
+    assert "-j ACCEPT" in finding.remedy
+    assert not finding.is_quiet
+    update_report(node, agent_v1_pb2.NodeReport())
+    assert not list(cluster.node_findings([node]))
 
 
 def test_nodes_with_one_fault_share_a_finding() -> None:

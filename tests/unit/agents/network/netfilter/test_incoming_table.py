@@ -123,6 +123,23 @@ def test_an_unknown_rule_is_reported_if_it_matters_for_a_port(rule, others, is_r
 
 
 @pytest.mark.parametrize(
+    ("earlier", "is_reported"),
+    [
+        ("-A INPUT -p tcp --dport 8081 -j ACCEPT", False),
+        ("-A INPUT -j user; -A user -p tcp --dport 8081 -j ACCEPT", False),
+        ("-A INPUT -p tcp --dport 8082 -j ACCEPT", True),
+        ("-A INPUT -s 192.0.2.1 -p tcp --dport 8081 -j ACCEPT", True),
+        ("-A INPUT -i eth0 -j user; -A user -j ACCEPT", True),
+        ("-A INPUT -j user; -A user -s 192.0.2.1 -j RETURN; -A user -j ACCEPT", True),
+    ],
+)
+def test_a_port_that_an_earlier_rule_opens_to_all_is_not_reported(earlier, is_reported):
+    banning = "-A INPUT -m set --match-set banned src -j DROP"
+    found = unapplied_rules(chains_of(f"{earlier}; {banning}"), [WEB])
+    assert found == ({banning: WEB} if is_reported else {})
+
+
+@pytest.mark.parametrize(
     ("listing", "expected"),
     [
         ("-A INPUT -m set --match-set banned src -j DROP", ["drop"]),
