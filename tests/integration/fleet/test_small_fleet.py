@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
+from tests.integration.fleet.ufw import UFW, admitted_ports
 from tests.integration.fleet.wheels import wheel_of
 from tests.integration.laptops.systems import WINDOWS
 from tests.needs import needs_pod_network
@@ -76,7 +77,7 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
         assert await laptop.type("orchestra get nodes -o name") == "node/pi1\n"
 
 
-async def test_masters_share_their_files_and_outlive_the_list_of_hosts(tmp_path):
+async def test_masters_share_their_files_admit_each_other_and_outlive_the_list_of_hosts(tmp_path):
     with Machines(tmp_path, 3) as machines:
         laptop = Laptop(tmp_path, machines)
         flags = {"backup-to": "/var/backups/o", "backup-password-file": "/etc/password"}
@@ -85,17 +86,25 @@ async def test_masters_share_their_files_and_outlive_the_list_of_hosts(tmp_path)
             "orchestra fleet up -f fleet.yaml --context home"
         )
         machines.run("pi1", "echo swordfish >/etc/password")
-        await laptop.type("orchestra fleet add pi2 pi3 --roles master")
+        owners = f"allow from {machines.address('pi2')} to any port 7071 proto tcp"
+        machines.run("pi1", f"{UFW} && ufw {owners}")
+        await laptop.type("orchestra fleet add pi2 pi3 --roles master --fix")
         assert machines.run("pi3", "stat -c %a /etc/password; cat /etc/password") == "600\nswordfish\n"
 
         shutil.rmtree(laptop.home / ".orchestra")
+        # From now on, rules are added without --fix. Those for a master that is not named stay.
+        machines.run("pi1", f"sed -i '/{machines.address('pi2')} .* 7070 /d' /etc/ufw.rules")
         await laptop.type("orchestra fleet up pi1 pi2")
+        assert [admitted_ports(machines, "pi1", name) for name in ("pi2", "pi3")] == [[7070, 7071]] * 2
         assert "pi3 runs" in await laptop.type("orchestra fleet remove pi3 --force", 1)
         machines.power_off("pi3")
         await until(lambda: laptop.type("orchestra fleet remove pi3", 1), lambda said: "add --force" in said)
         assert "revoke master/pi3" in await laptop.type("orchestra fleet remove pi3 --force")
         members = json.loads(await laptop.type("orchestra member list -o json"))["members"]
         assert sorted(each["name"] for each in members) == ["pi1", "pi2"]
+        assert admitted_ports(machines, "pi1", "pi3") == []
+        await laptop.type("orchestra fleet reset --yes")
+        assert machines.run("pi1", "cat /etc/ufw.rules; test ! -e /etc/orchestra").strip() == owners
 
 
 @pytest.mark.exhaustive
