@@ -10,9 +10,9 @@ def test_the_pinned_release_is_the_reported_one():
 
 
 def test_a_new_release_replaces_its_staging_modules_and_keeps_our_tools():
-    theirs = "module k\n\ngo 1.30.0\n\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n\ta => b v1\n)\n"
+    modules = "outside\nk8s.io/api v0.0.0\na v1.0.0\nb v0.0.0-20260101000000-0123456789ab\n"
     ours = "module conformance\n\ngo 1.26.0\n\nrequire (\n\told v1\n)\n\ntool (\n\texample.com/t\n)\n"
-    assert go_mod("1.40.1", theirs, ours).split("\n\n") == [
+    assert go_mod("1.40.1", "1.30.0", modules, ours).split("\n\n") == [
         "module conformance",
         "go 1.30.0",
         "require k8s.io/kubernetes v1.40.1",
