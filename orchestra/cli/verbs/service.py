@@ -131,7 +131,6 @@ def _uninstall(session: Session) -> int:
         else "not installed"
     )
     service.uninstall()
-    service.layout.guard_rules.unlink(missing_ok=True)
     session.print_line(f"the {service.layout.role} is {result}")
     return 0
 

@@ -17,7 +17,14 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
 from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
-from orchestra.hosts.services.layout import ACCOUNTS_FILE, AGENT, DATA_DIRS, ENVIRONMENT_FILE, MASTER
+from orchestra.hosts.services.layout import (
+    ACCOUNTS_FILE,
+    AGENT,
+    DATA_DIRS,
+    ENVIRONMENT_FILE,
+    MASTER,
+    ServiceLayout,
+)
 from orchestra.objects.findings.cluster import deletion_warning
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
@@ -199,6 +206,7 @@ async def uninstall(
             kept = await record_kept_volumes(remote, data_objects)
             # This kills any remaining pods, and deletes all of the agent's data except persistent volumes.
             await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
+            await shell.run('rm -f "$1"', ServiceLayout(AGENT).guard_rules.as_posix())
             if remote.facts.is_in_mesh:
                 # wireguard-go has created this folder for its control socket.
                 await shell.run(_REMOVE_IF_EMPTY, "/var/run/wireguard")
