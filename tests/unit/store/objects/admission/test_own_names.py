@@ -11,6 +11,7 @@ from orchestra.objects.own_names import RESTORER
 from orchestra.objects.own_names.catalog import catalog
 from orchestra.objects.own_names.problems import drop_ineffective, problems_in
 from orchestra.objects.own_names.usages import usages_in
+from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.objects.workloads.jobs import job_from
 from orchestra.pb import apps, custom
 from orchestra.store.objects.options import WriteOptions
@@ -204,6 +205,20 @@ async def test_a_deployment_can_be_rolled_back(objects):
     )
     await objects.create(replica_set)
     assert TYPO in (await objects.update(earlier, write_options=CLIENT)).metadata.annotations
+
+
+@pytest.mark.parametrize("kind", [kinds.STATEFUL_SET, kinds.DAEMON_SET])
+async def test_a_set_can_be_rolled_back(objects, kind):
+    earlier = copy_of(await objects.create(sample(kind, "web")))
+    earlier.spec.template.metadata.annotations[TYPO] = "private"
+    with pytest.raises(Invalid):
+        await objects.update(earlier, write_options=CLIENT)
+    owner = {"apiVersion": "apps/v1", "kind": kind.kind, "name": "web", "uid": earlier.metadata.uid}
+    metadata = {"name": "web-1", "ownerReferences": [{**owner, "controller": True}]}
+    await objects.create(
+        apps.ControllerRevision(metadata=metadata, data=revision_data(earlier.spec.template))
+    )
+    assert usages_in(await objects.update(earlier, write_options=CLIENT))
 
 
 @pytest.mark.parametrize(("name", "value"), [("sign-in", "any"), ("exposure", "private")])
