@@ -18,7 +18,9 @@ import orchestra_agent
 
 _PREFIXES: Final = ("", "/usr", "/usr/local")
 _BELOW_PREFIX: Final = ("bin", "sbin", "lib", "lib32", "lib64", "libexec", "include", "share")
-_ELSEWHERE: Final = ("/nix/store", "/var/lib/ca-certificates")
+_ELSEWHERE: Final = (
+    "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/nix/store", "/var/lib/ca-certificates",
+)  # fmt: skip
 # Glob patterns below /etc. Only parts of /etc/ssl and /etc/pki are listed, because they also hold private
 # keys.
 _IN_ETC: Final = (

@@ -40,7 +40,7 @@ def add_node_paths(
 ) -> None:
     """Adds the node's paths, none of which may be below another, to the empty root. Raises: OSError.
 
-    It also adds those of the node's files about host names that are not among `pod_files`.
+    `pod_files` take the place of the node's files.
     """
     root = node.mount_point
     for path, mode in _EMPTY_DIRECTORIES:
@@ -52,8 +52,11 @@ def add_node_paths(
     os.makedirs(empty_layer, exist_ok=True)
     for path in paths:
         try:
-            mode = os.lstat(path).st_mode
+            # resolv.conf is often a link to a file in /run.
+            mode = os.stat(path, follow_symlinks=path in ETC_FILES).st_mode
         except FileNotFoundError:
+            continue
+        if path in pod_files:
             continue
         os.makedirs(os.path.dirname(root + path), exist_ok=True)
         if stat.S_ISLNK(mode):
@@ -65,20 +68,13 @@ def add_node_paths(
                 mount(path, root + path, flags=MS_BIND | MS_REC)
                 syscalls.mount_read_only(root + path)
         elif stat.S_ISREG(mode) and mode & stat.S_IROTH:
-            _copy(path, root)
-    for path in ETC_FILES:
-        if path not in pod_files and os.path.isfile(path):
-            _copy(path, root)
+            with open(path, "rb") as source, open(root + path, "xb") as copy:
+                copy.write(source.read())
     # Orchestra's data directories stay hidden, even if they are below one of the paths.
     for path in node.hidden:
         is_in_root = path.startswith(tuple(f"{each}/" for each in paths)) and os.path.isdir(root + path)
         if is_in_root and os.path.realpath(root + path) == root + path:
             mask(root + path)
-
-
-def _copy(path: str, root: str) -> None:
-    with open(path, "rb") as source, open(root + path, "xb") as copy:
-        copy.write(source.read())
 
 
 def _mount_readable_files(path: str, target: str, empty_layer: str) -> bool:
