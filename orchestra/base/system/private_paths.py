@@ -77,7 +77,8 @@ def _record(path: str) -> None:
             log.warning("cannot record a path that containers must not see", path=path, why=error)
             continue
         for link in replaced:
-            with contextlib.suppress(FileNotFoundError):
+            # In a user namespace, a link of an unmapped user can look like our own.
+            with contextlib.suppress(FileNotFoundError, PermissionError):
                 os.unlink(link)
         return
 
@@ -104,9 +105,12 @@ def recorded(*, of_all_users: bool) -> Iterator[str]:
 
 def _records() -> Iterator[tuple[str, os.stat_result, str]]:
     """Yields each link, its status and its target."""
-    for folder in FOLDERS:
+    seen: set[str] = set()
+    # A link that is replaced during the first pass has its successor in the second.
+    for folder in FOLDERS * 2:
         names = os.listdir(folder) if os.access(folder, os.R_OK) else []
-        for link in (f"{folder}/{name}" for name in names if name.startswith(_PREFIX)):
+        for link in {f"{folder}/{name}" for name in names if name.startswith(_PREFIX)} - seen:
+            seen.add(link)
             try:
                 yield link, os.lstat(link), os.readlink(link)
             except OSError:
