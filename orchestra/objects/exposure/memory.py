@@ -8,11 +8,10 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import reduce
 from typing import Final, NamedTuple
 
-from orchestra.objects.exposure.scopes import LONE, NOWHERE, narrower
+from orchestra.objects.exposure.scopes import LONE, NOWHERE, PUBLIC, narrower
 
 # Stands for all keys that a memory does not list. It is the only key of an object without host names.
 OTHER_KEYS: Final = ""
-_KEYS_MAX: Final = 32
 
 
 class Memory(NamedTuple):
@@ -29,22 +28,31 @@ class Memory(NamedTuple):
     def encode(self) -> bytes:
         return json.dumps(self, sort_keys=True).encode()
 
+    @property
+    def closes_something(self) -> bool:
+        return self.is_private or any(scope not in (LONE, PUBLIC) for scope in self.scopes.values())
+
     def with_lost(self, lost: Mapping[str, str]) -> "Memory":
-        """Adds keys with their scopes. Too many share the narrowest of their scopes."""
-        scopes = {**self.scopes, **lost}
-        if surplus := sorted(scopes.keys() - {OTHER_KEYS})[_KEYS_MAX:]:
-            scopes[OTHER_KEYS] = reduce(narrower, map(scopes.pop, surplus), scopes.get(OTHER_KEYS, LONE))
-        return self._replace(scopes=scopes)
+        """Adds keys with their scopes."""
+        return self._replace(scopes={**self.scopes, **lost})
+
+    def absorbing(self, other: "Memory") -> "Memory":
+        """Returns a memory of constant size that is nowhere wider than the two."""
+        scope = reduce(narrower, (*self.scopes.values(), *other.scopes.values()), LONE)
+        return Memory(self.is_private or other.is_private, {OTHER_KEYS: scope})
+
+    def with_overflow(self, overflow: "Memory") -> "Memory":
+        """Adds the namespace's overflow, which may have absorbed an earlier memory of this object."""
+        return Memory(self.is_private or overflow.is_private, {**overflow.scopes, **self.scopes})
 
     def without_returned(self, keys: Collection[str]) -> "Memory":
         """Returns what remains once the object exists again, with these new keys."""
-        returned = {*keys, OTHER_KEYS} if keys else set()
-        return Memory(scopes={key: scope for key, scope in self.scopes.items() if key not in returned})
+        return Memory(scopes={key: scope for key, scope in self.scopes.items() if key not in keys})
 
 
 def remembered_scope(key: str, own: Memory, of_namespace: Iterable[Memory]) -> str:
     """Returns the widest scope that a new key may get. A host name may come back in another object."""
-    if scope := own.scopes.get(key) or own.scopes.get(OTHER_KEYS):
+    if scope := own.scopes.get(key):
         return scope
     found = (NOWHERE if each.is_private else each.scopes[key] for each in of_namespace if key in each.scopes)
-    return reduce(narrower, found, LONE)
+    return reduce(narrower, found, own.scopes.get(OTHER_KEYS, LONE))

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.hosts.local.cluster import free_port
+from orchestra.objects.exposure.verdicts import EXPOSURE
 from tests.integration.clusters import PATIENT
 from tests.needs import needs
 from tests.waiting import DEADLINE_SECONDS
@@ -20,6 +21,12 @@ FILES = {
     "base/kustomization.yaml": "namePrefix: my-\nresources: [settings.yaml]",
     "base/settings.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}}",
     "chart/Chart.yaml": "{apiVersion: v2, name: sleeper, version: 1.0.0}",
+    "chart/templates/service.yaml": """
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {type: NodePort, selector: {app: sleeper}, ports: [{port: 80}]}
+""",
     "chart/templates/deployment.yaml": """
 apiVersion: apps/v1
 kind: Deployment
@@ -65,6 +72,28 @@ def test_up_and_apply_make_a_release(home: Path) -> None:
     said = orchestra(home, f"apply sleeper-1.0.0.tgz --wait -s 127.0.0.1:{port}", HELM_KUBECONTEXT="other")
     assert "REVISION: 2" in said
     assert not (home / ".kube/config").exists()
+
+
+def test_private_outlasts_what_helm_does(home: Path) -> None:
+    orchestra(home, f"up -d --agents=1 --images=ignore --port={free_port()} {PATIENT} chart")
+    orchestra(home, "exposure private service/web")
+    orchestra(home, "config kubeconfig")
+    for line in (
+        "upgrade sleeper chart",
+        "upgrade sleeper chart --server-side=false --force-replace",
+        "uninstall sleeper",
+        "install sleeper chart",
+        "upgrade sleeper chart",
+    ):
+        subprocess.run(
+            ["helm", *line.split()],
+            cwd=home,
+            env=os.environ | {"HOME": str(home), "KUBECONFIG": str(home / ".kube/config")},
+            check=True,
+        )
+        if not line.startswith("uninstall"):
+            service = json.loads(orchestra(home, "get service web -o json"))
+            assert service["metadata"]["annotations"][EXPOSURE] == "private", line
 
 
 def test_a_kustomization_is_built(home: Path) -> None:

@@ -175,6 +175,13 @@ async def test_the_overview_names_what_is_open_only_since_an_upgrade():
         assert await cluster.leader.addresses("lan") == [PI]
 
 
+async def test_the_listing_says_that_a_nat_may_pass_a_port_on():
+    async with home() as cluster:
+        await cluster.leader.create(ingress("blog", "blog.example.org/ web"))
+        assert (await cluster.reaches())["blog.example.org"][0] == "FORWARDED"
+        assert any("a cloud's NAT passes that port" in each for each in footnotes(await cluster.listing()))
+
+
 async def test_an_older_agent_is_listed_as_serving_everything():
     async with home() as cluster:
         await cluster.leader.create(ingress("lan", "nas.home.arpa/ web"))

@@ -58,10 +58,14 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         metadata = request.obj.metadata
         keys = keys_of(request.obj)
         old_keys = set() if request.old is None else keys_of(request.old)
-        memory = await self._memories.recall(request) if _may_return(request, keys - old_keys) else Memory()
+        memory = Memory()
+        if _may_return(request, keys - old_keys):
+            memory = (await self._memories.recall(request)).with_overflow(
+                await self._memories.overflow(request)
+            )
         if memory.is_private and not (metadata.annotations.get(EXPOSURE) or has_unknown_ports(request.obj)):
             metadata.annotations[EXPOSURE] = PRIVATE
-            _warn(request, "is private, as it was before it was deleted", "undo that", "default")
+            _warn(request, "is private, like an object that was deleted before it", "undo that", "default")
         if not keys and SCOPE_ANNOTATION not in metadata.annotations:
             return
         is_controlled = workload_owner(metadata) is not None

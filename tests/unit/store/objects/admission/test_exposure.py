@@ -9,7 +9,7 @@ from orchestra.master.backups.namespace_plan import Target, plan_namespace
 from orchestra.objects import kinds
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure import policy
-from orchestra.objects.exposure.memory import Memory, remembered_scope
+from orchestra.objects.exposure.memory import Memory
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION, narrower
 from orchestra.objects.exposure.verdicts import EXPOSURE
@@ -19,7 +19,7 @@ from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION
 from orchestra.objects.own_names import RESTORER
 from orchestra.store.mvcc.keyindex import prefix_end
-from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.plugins.exposure_memories import NAMESPACE_MEMORIES_MAX
 from orchestra.store.objects.bundled import bundled_definitions
@@ -404,23 +404,34 @@ async def test_a_restore_under_another_name_stays_at_home(home, make):
     assert exposure(await home.create(planned.obj)) == (None, HOME)
 
 
-async def test_a_namespace_displaces_only_its_own_memories(home, store):
+@pytest.mark.parametrize("choice", [{}, {EXPOSURE: "private"}])
+async def test_a_namespace_with_too_many_memories_stays_closed(home, store, choice):
+    value = Memory(is_private=True).encode()
+    for number in range(NAMESPACE_MEMORIES_MAX):
+        await store.txn(Txn((), (Put(b"/orchestra/exposure/default/Pod/%d" % number, value),)))
+    await create_and_delete(home, annotated(service("web", "NodePort"), choice))
+    await create_and_delete(home, ingress("web", "a.org/ web"))
+    assert len(await memories(store)) == NAMESPACE_MEMORIES_MAX + 1
+    await join_vm(home)
+    for each in (service("web", "NodePort"), ingress("renamed", "a.org/ web")):
+        assert exposure(await home.create(each)) == (choice.get(EXPOSURE), HOME)
     await home.create(sample(kinds.NAMESPACE, "other"))
-    other = ingress("web", "a.org/ web")
+    other = service("web", "NodePort")
     other.metadata.namespace = "other"
-    await create_and_delete(home, other)
-    for number in range(NAMESPACE_MEMORIES_MAX + 1):
-        await create_and_delete(home, with_host_port(kinds.POD, f"pod{number}"))
-    kept = await memories(store)
-    assert len(kept) <= NAMESPACE_MEMORIES_MAX
-    assert {b"other/Ingress/web", b"default/Pod/pod%d" % NAMESPACE_MEMORIES_MAX} <= set(kept)
-    assert b"default/Pod/pod0" not in kept
+    assert exposure(await home.create(other)) == (None, "public")
 
 
-def test_the_memory_of_many_host_names_is_small_and_no_wider():
-    memory = Memory().with_lost({f"{number}.org": "public" for number in range(999)} | {"z.org": HOME})
-    assert len(memory.encode()) < 1000
-    assert remembered_scope("z.org", Memory.decode(memory.encode()), ()) == HOME
+async def test_the_memory_of_many_host_names_is_small_and_no_wider(home, store):
+    await create_and_delete(home, ingress("web", *(f"{number}.org/ web" for number in range(999))))
+    assert await memories(store) == [b"default"]
+    await join_vm(home)
+    assert exposure(await home.create(ingress("renamed", "998.org/ web"))) == (None, HOME)
+
+
+async def test_what_was_public_leaves_no_memory(home, store):
+    await join_vm(home)
+    await create_and_delete(home, ingress("web", "a.org/ web"))
+    assert await memories(store) == []
 
 
 @pytest.mark.parametrize(
