@@ -21,12 +21,6 @@ FILES = {
     "base/kustomization.yaml": "namePrefix: my-\nresources: [settings.yaml]",
     "base/settings.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}}",
     "chart/Chart.yaml": "{apiVersion: v2, name: sleeper, version: 1.0.0}",
-    "chart/templates/service.yaml": """
-apiVersion: v1
-kind: Service
-metadata: {name: web}
-spec: {type: NodePort, selector: {app: sleeper}, ports: [{port: 80}]}
-""",
     "chart/templates/deployment.yaml": """
 apiVersion: apps/v1
 kind: Deployment
@@ -75,25 +69,30 @@ def test_up_and_apply_make_a_release(home: Path) -> None:
 
 
 def test_private_outlasts_what_helm_does(home: Path) -> None:
-    orchestra(home, f"up -d --agents=1 --images=ignore --port={free_port()} {PATIENT} chart")
-    orchestra(home, "exposure private service/web")
-    orchestra(home, "config kubeconfig")
-    for line in (
-        "upgrade sleeper chart",
-        "upgrade sleeper chart --server-side=false --force-replace",
-        "uninstall sleeper",
-        "install sleeper chart",
-        "upgrade sleeper chart",
+    def helm(line: str) -> None:
+        environment = os.environ | {"HOME": str(home), "KUBECONFIG": str(home / ".kube/config")}
+        subprocess.run(["helm", *line.split()], cwd=home, env=environment, check=True)
+
+    (home / "chart/templates/deployment.yaml").unlink()
+    (home / "chart/templates/service.yaml").write_text(
+        "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, ports: [{port: 80}]}}"
+    )
+    port = free_port()
+    server = f"-s 127.0.0.1:{port}"
+    orchestra(home, f"up -d --agents=1 --images=ignore --port={port} {PATIENT}")
+    orchestra(home, f"config kubeconfig {server}")
+    helm("install web chart")
+    orchestra(home, f"exposure private service/web {server}")
+    for lines in (
+        ["upgrade web chart"],
+        ["upgrade web chart --server-side=false --force-replace"],
+        ["uninstall web", "install web chart"],
+        ["upgrade web chart"],
     ):
-        subprocess.run(
-            ["helm", *line.split()],
-            cwd=home,
-            env=os.environ | {"HOME": str(home), "KUBECONFIG": str(home / ".kube/config")},
-            check=True,
-        )
-        if not line.startswith("uninstall"):
-            service = json.loads(orchestra(home, "get service web -o json"))
-            assert service["metadata"]["annotations"][EXPOSURE] == "private", line
+        for line in lines:
+            helm(line)
+        service = json.loads(orchestra(home, f"get service web -o json {server}"))
+        assert service["metadata"]["annotations"][EXPOSURE] == "private", lines
 
 
 def test_a_kustomization_is_built(home: Path) -> None:
