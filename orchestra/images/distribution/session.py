@@ -28,6 +28,7 @@ from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
 from orchestra.images.distribution.errors import RegistryError, error_text_of
 from orchestra.images.distribution.proxies import SOCKS_SCHEMES, proxy_for
 from orchestra.images.distribution.retries import HUNG_UP, Retries, retry_after_seconds
+from orchestra.images.distribution.unix_connector import UnixConnector
 from orchestra.images.oci.errors import FormatError
 
 Body = bytes | Path | None
@@ -199,7 +200,7 @@ class RegistrySession:
                 stack.enter_context(socks.as_registry_errors(proxy_url, url))
             else:
                 socket = await _local_socket_of(endpoint.master, endpoint.tls) or endpoint.socket
-                connector = partial(aiohttp.UnixConnector, socket) if socket else aiohttp.TCPConnector
+                connector = partial(UnixConnector, socket) if socket else aiohttp.TCPConnector
                 http = self._connections(socket, connector)
                 options["proxy"] = proxy
             return await http.request(

@@ -10,6 +10,7 @@ import aiohttp
 import grpc
 import pytest
 import pytest_asyncio
+import uvloop
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
@@ -85,6 +86,11 @@ async def test_the_owner_needs_no_set_up_at_any_address(master, host):
             await asyncio.to_thread(asyncio.run, reader.list("secrets"))
         await push(address, "web:1", b"layer", credentials)
         assert await pull(address, "web:1", credentials) == b"layer"
+
+
+async def test_an_agents_event_loop_reaches_the_registry_at_the_local_socket(master):
+    await push(master.address, "loop:1", b"layer")
+    assert await asyncio.to_thread(uvloop.run, pull(master.address, "loop:1")) == b"layer"
 
 
 async def test_the_owner_needs_no_set_up_with_the_engine_grpcio(master, monkeypatch):
