@@ -145,6 +145,7 @@ class SpawnedProcess(Serializable):
     def describe(self) -> ContainerRecord:
         """Returns the container's state for the agent."""
         code, number = self.exit_code()
+        security = defaults.completed_security(self.security)
         return {
             "container": self.id,
             "pod": self.pod,
@@ -158,7 +159,7 @@ class SpawnedProcess(Serializable):
             "exited_ns": self.exited_ns,
             "oom_killed": self.oom_killed,
             "has_view": self.view is not None,
-            "of_image": bool(self.security and self.security.get("of_image")),
+            "of_image": bool(security and security["of_image"]),
         }
 
     def kill(self) -> None:
