@@ -37,6 +37,8 @@ class Site:
         self.directory = directory
         # The file with the contexts of commands.
         self.config = Path("/nonexistent")
+        # If it is set, the file that an older release's commands use instead.
+        self.old_config: Path | None = None
         # The words that run a program in this network.
         self.within: list[str] = []
         self._running: dict[str, asyncio.subprocess.Process] = {}
@@ -73,10 +75,11 @@ class Site:
         self, code: Path, words: Sequence[str], output: int = asyncio.subprocess.PIPE
     ) -> asyncio.subprocess.Process:
         path = f"{code}:{code / 'agents'}"
+        config = self.old_config if self.old_config and code != ROOT else self.config
         return await asyncio.create_subprocess_exec(
             *self.within, sys.executable, "-c", ORCHESTRA, *words,
             stdin=asyncio.subprocess.DEVNULL, stdout=output, stderr=output, cwd=self.directory,
-            env={**os.environ, "PYTHONPATH": path, "ORCHESTRA_CONFIG": str(self.config)},
+            env={**os.environ, "PYTHONPATH": path, "ORCHESTRA_CONFIG": str(config)},
         )  # fmt: skip
 
     async def python(self, program: str, *words: str) -> asyncio.subprocess.Process:

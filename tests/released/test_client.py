@@ -1,6 +1,6 @@
 """A program written for 0.3.0's `orchestra.client`: each class, method and argument as it was there.
 
-Nothing in it may have to change for a later version.
+Nothing in it may have to change for a later version, except by an upgrade step of the changelog.
 """
 
 import asyncio
@@ -148,16 +148,19 @@ async def test_lists_and_watches(client: Client) -> None:
     assert await client.delete_collection("cm", "default", labels="w=x", **words) == 2
 
 
-async def test_generated_stubs_on_channels_of_grpcio(server: str) -> None:
+async def test_generated_stubs_on_channels_of_grpcio(server: str, client: Client) -> None:
     kind = api_v1_pb2.NAMESPACE
+    # The upgrade step of 0.8.0.
+    user = await client.create_user("admin", ["system:masters"])
+    options = {"timeout": SECONDS, "metadata": [("authorization", f"Bearer {user.token}")]}
     async with grpc.aio.insecure_channel(server) as channel:
         objects = api_v1_pb2_grpc.ObjectsStub(channel)
-        got = await objects.Get(api_v1_pb2.GetRequest(kind=kind, name="default"), timeout=SECONDS)
+        got = await objects.Get(api_v1_pb2.GetRequest(kind=kind, name="default"), **options)
         assert got.namespace.metadata.name == "default"
         with pytest.raises(grpc.aio.AioRpcError) as missing:
-            await objects.Get(api_v1_pb2.GetRequest(kind=kind, name="none"), timeout=SECONDS)
+            await objects.Get(api_v1_pb2.GetRequest(kind=kind, name="none"), **options)
         assert missing.value.code() is grpc.StatusCode.NOT_FOUND
-        watch = objects.Watch(api_v1_pb2.WatchRequest(kind=kind), timeout=SECONDS)
+        watch = objects.Watch(api_v1_pb2.WatchRequest(kind=kind), **options)
         assert (await watch.read()).events
         watch.cancel()
 

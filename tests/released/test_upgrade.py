@@ -160,6 +160,10 @@ async def test_pods_and_requests_go_on(tmp_path: Path) -> None:
             asking_second = await site.python(ASKS, str(end), SECOND, *ports)
             await site.printed("create", "configmap", "written", "-s", SERVER)
             writing = await site.python(WRITES, SERVER, str(end))
+            # The changelog's step for commands of 0.7.0.
+            admin = "user", "create", "admin", "--groups", "system:masters", "-s", SERVER
+            (tmp_path / "admin.yaml").write_text(await site.printed(*admin, code=old))
+            site.old_config = tmp_path / "admin.yaml"
             for number, name in enumerate(MASTERS):
                 await site.stop(name)
                 # Two of three, of one version or of both, go on.

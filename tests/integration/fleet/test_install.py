@@ -188,10 +188,10 @@ async def test_an_installation_keeps_its_variables_and_secrets_and_names_its_lim
         assert re.findall(r".*\bboot\b.*", said) == re.findall(".*- nothing starts it.*", said) != []
         assert "pod network" not in said
         assert "test pod," not in said
-        assert "se$cret" not in said
+        assert not re.search(r"se(\$|%24)cret", said)
         first.pi("cat /etc/orchestra/environment", 1)
         variables = "tr '\\0' '\\n' </proc/$(orchestra service status agent --pid)/environ"
-        assert f"https_proxy={proxy}\n" in first.root(variables)
+        assert "https_proxy=http://me:se%24cret@127.0.0.1:9\n" in first.root(variables)
         assert "proxy" not in first.root("orchestra run env --restart=Never --rm -i --command -- env").lower()
         assert_containers_find_no_secret(first, tmp_path / "inputs", before)
 
