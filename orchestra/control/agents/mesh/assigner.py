@@ -47,6 +47,10 @@ _TOO_OLD: Final = (
     "this cluster encrypts the traffic between its nodes, which an agent before version 0.6.0 cannot do: "
     "upgrade the agent"
 )
+_NO_NETWORK: Final = (
+    "the agent has a loopback address, as behind a tunnel, so nothing shows where its machine is: give it "
+    "that machine's own IP address as --address"
+)
 
 
 def _read_boot_id() -> str:
@@ -172,6 +176,11 @@ class SiteAssigner(Topology):
         session.is_on_leader = bool(self.boot_id) and register.node_info.bootID == self.boot_id
         label = register.labels.get(sites.SITE_LABEL, "")
         masters = await self.masters()
+        # Only a master's machine can join under that master's name.
+        is_elsewhere = bool(self.boot_id) and not session.is_on_leader and name != session.arrival.master
+        is_new = self.nodes.get("", name) is None
+        if is_new and is_elsewhere and placement.hides_its_network(register.uplink, session.arrival, masters):
+            return _NO_NETWORK
         await self._examine_nat(session, register, masters)
         location = self._locate(session, register.uplink, masters)
         node = self.nodes.get("", name)

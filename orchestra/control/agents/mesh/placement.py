@@ -195,6 +195,12 @@ def _may_be_proxied(seen: Location, arrival: Arrival, masters: Collection[str]) 
     return bool(seen.router) or not any(is_private(ip) and ip in network for ip in of_masters)
 
 
+def hides_its_network(uplink: agent.Uplink, arrival: Arrival, masters: Collection[str]) -> bool:
+    """Whether neither an agent's address nor its connection shows a network, as through `ssh -L`."""
+    address = Location(interface=_valid_interface(uplink.interface)).address
+    return address is not None and address.is_loopback and (arrival.is_local or arrival.source in masters)
+
+
 def _is_private_path(seen: Location, source: Ip, destination: Ip) -> bool:
     """Whether a machine has reached the master over a private network, without NAT."""
     network = seen.network

@@ -84,10 +84,23 @@ async def test_the_boot_id_tells_the_masters_own_machine_from_one_behind_a_proxy
     async with cluster_of_sites(master) as cluster:
         # The boot ID of a `Machine` is its name.
         cluster.hub.sites.boot_id = "own"
-        await cluster.join("loopback", "127.0.0.1/32")
+        await cluster.join("m1", "127.0.0.1/32")
         await cluster.join("own", "10.8.0.2/24", "vpn", source="127.0.0.1")
         await cluster.join("remote", "10.9.0.2/24", "office", source="127.0.0.1")
-        assert await cluster.labels() == {"loopback": "default", "own": "default", "remote": "remote"}
+        assert await cluster.labels() == {"m1": "default", "own": "default", "remote": "remote"}
+
+
+@pytest.mark.parametrize("source", ["127.0.0.1", LAN_MASTER])
+async def test_a_machine_behind_a_tunnel_needs_an_address_of_its_own(source):
+    async with cluster_of_sites(LAN_MASTER) as cluster:
+        cluster.hub.sites.boot_id = "own"
+        await cluster.join("own", "127.0.0.1/32", source=source)
+        vm = await cluster.join("vm", "127.0.0.1/32", source=source)
+        assert "--address" in vm.refusal
+        assert await cluster.labels() == {"own": "default"}
+        vm.uplink = uplink(f"{VM}/24", "hoster")
+        await cluster.connect(vm)
+        assert await cluster.labels() == {"own": "default", "vm": "vm"}
 
 
 async def test_machines_that_register_together_share_a_site_from_their_first_route():
