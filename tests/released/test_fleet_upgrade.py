@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from orchestra import __version__
+from orchestra.hosts.fleet.bundles import releases
 from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
@@ -109,6 +110,12 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         assert len(writes) > 20
         stored = await type_with_release("orchestra get configmap written -o json")
         assert [key for key in writes if f'"{key}"' not in stored] == []
+
+        # A rollback that was interrupted between the switch and the master's restart.
+        first = machines.names[0]
+        swap = "old=$(readlink previous); ln -sfn $(readlink current) previous; ln -sfn $old current"
+        machines.run(first, f"cd {releases.ROOT}; {swap}; basename $old >fallback")
+        assert f"runs {__version__}" in await laptop.type("orchestra fleet upgrade")
 
         await laptop.type(f"orchestra rollout restart statefulset/caller && {CALLER_RUNS}")
         assert (await laptop.type(CALLS)).startswith(calls)

@@ -5,6 +5,7 @@ import contextlib
 import json
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
+from functools import partial
 from posixpath import basename
 from typing import Final
 
@@ -13,7 +14,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import preflight
-from orchestra.hosts.fleet.bundles.releases import CURRENT, PROGRAM, ROOT
+from orchestra.hosts.fleet.bundles.releases import CURRENT, PREVIOUS, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import labels_of
 from orchestra.hosts.fleet.plans import (
@@ -51,6 +52,8 @@ _WRITE_SCRIPT: Final = """set -e; mkdir -p "${1%/*}"; umask 077; cat >"$1.new"
 # Runs a command against the host's own master. ORCHESTRA_CONFIG is set to /dev/null because the root user's
 # file may select another cluster.
 _ORCHESTRA_SCRIPT: Final = f'ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT} exec "$@"'
+# A part of the error with which a master refuses a caller without credentials at its TCP port.
+_NOT_THE_OWNER: Final = "may call without credentials"
 # Asks the host's master which user a token belongs to. `cluster authority` prints the cluster's CA
 # certificates. The token comes on standard input, because ps would show an argument.
 _WHOAMI_SCRIPT: Final = f"""set -e; export ORCHESTRA_CONFIG=/dev/null ORCHESTRA_SERVER=127.0.0.1:{API_PORT}
@@ -248,14 +251,15 @@ class RemoteHost:
         `seconds` is the time limit. With 0, it is a little more than `timeout_seconds`. With `check`, a
         nonzero exit code raises CommandFailed.
         """
-        return await self.shell.run(
-            _ORCHESTRA_SCRIPT,
-            PROGRAM,
-            *arguments,
-            stdin=stdin,
-            check=check,
-            seconds=seconds or self.timeout_seconds + _EXTRA_SECONDS,
-        )
+        seconds = seconds or self.timeout_seconds + _EXTRA_SECONDS
+        run = partial(self.shell.run, _ORCHESTRA_SCRIPT, stdin=stdin, check=False, seconds=seconds)
+        result = await run(PROGRAM, *arguments)
+        if result.code and self.installed.fallback and _NOT_THE_OWNER in result.err:
+            # An interrupted rollback has left the newer master running, which refuses the command of 0.7.0.
+            result = await run(f"{PREVIOUS}/bin/orchestra", *arguments)
+        if check and result.code:
+            raise CommandFailed(self.host, result)
+        return result
 
     async def user_of_token(self, token: str) -> str:
         """Returns the user that a token belongs to, or "" if the host's master rejects the token."""
