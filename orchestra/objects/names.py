@@ -13,6 +13,8 @@ import re
 PROXY_LABEL = "orchestra.dev/proxy"
 # With the value "true", a public node gets what stays at home.
 HOME_LABEL = "orchestra.dev/home"
+# The masters set this on the public nodes while the last node at home is deleted.
+AWAITS_HOME_LABEL = "orchestra.dev/awaits-home"
 # The Node annotation that lists the extended resources of the node's device plugins, separated by commas.
 DEVICE_RESOURCES = "orchestra.dev/device-resources"
 # The limit for a DNS label, and also for the name and the value of an object's label.
@@ -212,13 +214,14 @@ _KUBELET_LABELS = frozenset(
 def is_restricted_node_label(key: str) -> bool:
     """Whether only an administrator may add, change or remove this label of a node.
 
-    These are the labels under kubernetes.io and k8s.io that a kubelet may not set, PROXY_LABEL and
-    HOME_LABEL.
+    These are the labels under kubernetes.io and k8s.io that a kubelet may not set, and those that
+    decide which keys a node gets.
     """
     domain = f".{key.rpartition('/')[0]}"
     if key in _KUBELET_LABELS or domain.endswith((".kubelet.kubernetes.io", ".node.kubernetes.io")):
         return False
-    return key in (PROXY_LABEL, HOME_LABEL) or domain.endswith((".kubernetes.io", ".k8s.io"))
+    is_own = key in (PROXY_LABEL, HOME_LABEL, AWAITS_HOME_LABEL)
+    return is_own or domain.endswith((".kubernetes.io", ".k8s.io"))
 
 
 def self_assigned_node_label(key: str) -> str | None:

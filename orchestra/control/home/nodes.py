@@ -7,7 +7,7 @@ from typing import Final
 from orchestra.objects.exposure.nodes import NodePlace, PublicAddress, place_of
 from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.verdicts import Default, Exposure, Verdict, decide
-from orchestra.objects.names import HOME_LABEL
+from orchestra.objects.names import AWAITS_HOME_LABEL, HOME_LABEL
 from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION
 from orchestra.objects.pods.placement import HOSTNAME_LABEL, term_matches
 from orchestra.pb import core
@@ -32,9 +32,14 @@ class NodeMap:
         self._home_sites = Counter[str]()
         # The place of each other node, and the sites whose router may forward to it.
         self._public: dict[str, tuple[NodePlace, frozenset[str]]] = {}
+        # The nodes that stay away while the home has no node, because its last one has been deleted.
+        self._awaiting: set[str] = set()
 
     def put(self, name: str, node: core.Node | None) -> bool:
         """Adds, updates or removes a node. Returns whether `away` may have changed."""
+        awaited = len(self._awaiting)
+        if node is None and self._private.keys() == {name}:
+            self._awaiting = set(self.away())
         before = self._private.pop(name, None), self._public.pop(name, None)
         self._home_sites -= Counter(before[0] or ())
         if node is not None:
@@ -49,14 +54,27 @@ class NodeMap:
                 )
                 is_forwarded = has_site and place.public_address is not PublicAddress.OWN
                 self._public[name] = place, place.sites if is_forwarded else frozenset()
-        return before != (self._private.get(name), self._public.get(name))
+                is_newcomer = before == (None, None) and bool(self._awaiting)
+                if is_newcomer or AWAITS_HOME_LABEL in node.metadata.labels:
+                    self._awaiting.add(name)
+        if self._private:
+            self._awaiting.clear()
+        return before != (self._private.get(name), self._public.get(name)) or awaited != len(self._awaiting)
+
+    def has_wrong_label(self, node: core.Node) -> bool:
+        """Whether AWAITS_HOME_LABEL has to be added to a node, or removed from it."""
+        if AWAITS_HOME_LABEL in node.metadata.labels:
+            return bool(self._private)
+        return node.metadata.name in self._awaiting
 
     def is_private(self, name: str) -> bool:
         return name in self._private
 
     def away(self) -> dict[str, NodePlace]:
         """Returns the away nodes by name."""
-        public = self._public.items() if self._private else ()
+        if not self._private:
+            return {name: self._public[name][0] for name in self._awaiting if name in self._public}
+        public = self._public.items()
         return {name: place for name, (place, sites) in public if self._home_sites.keys().isdisjoint(sites)}
 
 

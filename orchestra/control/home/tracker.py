@@ -1,9 +1,12 @@
 """Follows the nodes and the applications, and says where a pod or a copy of its volume may be placed."""
 
+import asyncio
+import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.clock import Clock
+from orchestra.base.errors import NotFound
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.home import records
 from orchestra.control.home.applications import Applications, Member, Route, Standing, member_of, routes_of
@@ -13,6 +16,7 @@ from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, NodePlace
 from orchestra.objects.exposure.policy import Policy, stored_policy
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.names import AWAITS_HOME_LABEL
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.pb import core, meta
@@ -52,6 +56,7 @@ class Home:
     """While there is no away node, it only records the applications that are deleted."""
 
     def __init__(self, objects: ObjectStore, informers: Informers, clock: Clock) -> None:
+        self._objects = objects
         self._informers = informers
         self._clock = clock
         self.records = records.HomeRecords(objects)
@@ -66,6 +71,7 @@ class Home:
         self._nodes = informers.of(kinds.NODE)
         self._pods = informers.of(kinds.POD)
         self._node_map = NodeMap()
+        self._needs_labelling = asyncio.Event()
         # The private nodes whose agents are real, and not simulated.
         self._machines: set[str] = set()
         self._applications: dict[str, Applications] = {}
@@ -90,6 +96,25 @@ class Home:
         informers: list[Informer] = [self._nodes, self._ranges, *self._workloads, *self._entrances]
         for informer in informers:
             await informer.catch_up(revision)
+
+    async def label_nodes(self) -> None:
+        """Stores which nodes await a home, for the masters that start later. Runs on the leader."""
+        await self._nodes.synced.wait()
+        while True:
+            self._needs_labelling.clear()
+            for node in filter(self._node_map.has_wrong_label, list(self._nodes.list())):
+                with contextlib.suppress(NotFound):
+                    await self._objects.mutate(kinds.NODE, "", node.metadata.name, self._correct_label)
+            await self._needs_labelling.wait()
+
+    def _correct_label(self, node: core.Node) -> bool:
+        if not self._node_map.has_wrong_label(node):
+            return False
+        if AWAITS_HOME_LABEL in node.metadata.labels:
+            del node.metadata.labels[AWAITS_HOME_LABEL]
+        else:
+            node.metadata.labels[AWAITS_HOME_LABEL] = "true"
+        return True
 
     def confinement(self, pod: core.Pod) -> Confinement | None:
         """Returns None if the pod may run on every node."""
@@ -227,6 +252,8 @@ class Home:
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
         has_changed = self._node_map.put(name, new)
+        if (has_changed and self.away) or (new is not None and self._node_map.has_wrong_label(new)):
+            self._needs_labelling.set()
         self._machines.discard(name)
         if (
             new is not None

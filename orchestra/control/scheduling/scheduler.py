@@ -140,6 +140,7 @@ class Scheduler(Actor):
     def start(self, supervisor: Supervisor) -> None:
         supervisor.start("scheduler", self)
         supervisor.start("home-records", self.home.records.run)
+        supervisor.start("home-labels", self.home.label_nodes)
         supervisor.start("nearest-nodes", self._nearest.run)
 
     def release(self) -> None:

@@ -387,6 +387,14 @@ sections:
 - title: Labels that you set
   form: label
   names:
+    orchestra.dev/awaits-home:
+      where: Node
+      values: "true"
+      by: the masters
+      means: >-
+        The last node at home has been deleted, and this public node still gets nothing that stays at home. The
+        label is removed when a node at home joins.
+      see: how-to/sites.md#what-stays-at-home
     orchestra.dev/home:
       where: Node
       values: true false

@@ -7,13 +7,14 @@ import pytest
 from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes, rank_rule
 from orchestra.control.home import records
 from orchestra.control.home.applications import Standing
+from orchestra.control.home.nodes import away_nodes
 from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
-from orchestra.objects.names import HOME_LABEL, is_restricted_node_label
-from orchestra.pb import core
+from orchestra.objects.names import AWAITS_HOME_LABEL, HOME_LABEL, is_restricted_node_label
+from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.conformance.place import message
 from tests.unit.control.edge.leader import ingress
@@ -35,6 +36,22 @@ def affinity(requirement, kind="required"):
         f"{{nodeSelectorTerms: [{term}]}}" if kind == "required" else f"[{{weight: 1, preference: {term}}}]"
     )
     return f"affinity: {{nodeAffinity: {{{kind}DuringSchedulingIgnoredDuringExecution: {rule}}}}}"
+
+
+async def test_what_ran_at_home_waits_while_the_last_node_there_is_replaced(home):
+    await home.create(workload("old"))
+    await home.join("vm")
+    await home.objects.delete(NODE, "", "pi", meta.DeleteOptions())
+    await home.join("vm2")
+    for pod in await home.pods("old"):
+        await home.delete(pod)
+    assert await home.places("old") == RAN
+    # A master that starts now knows it too.
+    assert away_nodes((await home.objects.list(NODE)).items).keys() == {"vm", "vm2"}
+
+    await home.join("pi2", "none")
+    assert await home.places("old") == {"pi2"}
+    assert not any(AWAITS_HOME_LABEL in it.metadata.labels for it in (await home.objects.list(NODE)).items)
 
 
 @pytest.mark.parametrize("public_address", ["own", "forwarded"])
