@@ -57,6 +57,11 @@ def _port_advice(gateway: pb.Gateway) -> str:
     """Says which UDP port must be open or forwarded."""
     host, _, port = gateway.endpoint.rpartition(":")
     host = host.strip("[]")
+    if gateway.relay:
+        return (
+            f"Clients connect to {gateway.endpoint} (UDP), which must lead to port {VPN_PORT} of the node "
+            f"{gateway.relay} or {gateway.node}. Open that port: {gateway.relay} relays the packets."
+        )
     if not ip_problem(host) and is_private(ip_address(host)):
         return (
             f"Clients connect to {gateway.endpoint} (UDP) on the node {gateway.node}, which works only on "
@@ -177,6 +182,7 @@ async def _gateway(session: Session) -> int:
     status = await (calls.set_gateway(request) if is_change else calls.gateway())
     fields = {
         "Node:": status.gateway.node,
+        **({"Relay:": status.gateway.relay} if status.gateway.relay else {}),
         "Endpoint:": status.gateway.endpoint,
         "Public key:": b64encode(status.public_key).decode(),
         "Client range:": status.gateway.cidr,

@@ -31,7 +31,7 @@ from orchestra_agent.network.mesh.keys import KeyPair
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.node_network import NodeNetwork
 from orchestra_agent.network.services.catalog import ServiceKey
-from orchestra_agent.network.vpn import destinations, files, routes, table
+from orchestra_agent.network.vpn import destinations, files, relay, routes, table
 from orchestra_agent.network.vpn.route_guard import RouteGuard, RoutePolicy, forget_connections
 from orchestra_agent.node.address import source_address
 from orchestra_agent.settings import AgentSettings
@@ -73,7 +73,7 @@ class VpnGateway(Actor):
         self._key: KeyPair | None = None
         # None while the node is not the gateway, or if its configuration is damaged.
         self._config: pb.GatewayConfig | None = None
-        # Set whenever `_config` is. `_guard` gets it once the kernel has the same clients.
+        # Set whenever `_config` is a gateway's. `_guard` gets it once the kernel has the same clients.
         self._policy: RoutePolicy | None = None
         # Whether the disk lacks the latest change of `_config`.
         self._needs_saving = False
@@ -86,6 +86,8 @@ class VpnGateway(Actor):
         self._accesses: list[destinations.ResolvedAccess] | None = None
         # What this agent process has last written to the table.
         self._written: table.TableContent | None = None
+        # The same for a relay.
+        self._relay_table = ""
         # Whether the table from before the agent's restart may stay. The saved Services may be older than it.
         self._keeps_inherited_table = False
         # The clients that the kernel accepted after the last update. `_config` may be newer.
@@ -99,7 +101,7 @@ class VpnGateway(Actor):
 
     @property
     def has_config(self) -> bool:
-        """Whether the node is the gateway, as far as it knows."""
+        """Whether the node is the gateway or its relay, as far as it knows."""
         return self._config is not None
 
     def restore(self) -> None:
@@ -124,6 +126,7 @@ class VpnGateway(Actor):
         if config is not None and self._config is not None and config.cidr != self._config.cidr:
             self._has_old_range = True
         self._config = config
+        config = None if config is None or config.relay_to else config
         own_host = public_host(self._settings.public_address) if self._settings.public_address else ""
         self._policy = None if config is None else RoutePolicy(config, own_host)
         self._accesses = None
@@ -191,7 +194,10 @@ class VpnGateway(Actor):
         await self._update()
         address = await in_thread(self._own_address)
         state = pb.GatewayState(
-            problem=self._why_unsuitable() or self._problem, address=address, supports_routes=True
+            problem=self._why_unsuitable() or self._problem,
+            address=address,
+            supports_routes=True,
+            supports_relay=True,
         )
         try:
             async with self._lock:
@@ -240,8 +246,10 @@ class VpnGateway(Actor):
                 if self._has_old_range:
                     await self._stop()
                     self._has_old_range = False
-                if self._config is None or self._policy is None or layout is None or self._why_unsuitable():
+                if self._config is None or layout is None or self._why_unsuitable():
                     await self._stop()
+                elif self._policy is None:
+                    await self._relay(self._config.relay_to, layout)
                 else:
                     await self._serve(self._config, self._policy, layout)
             except OSError as error:
@@ -271,6 +279,15 @@ class VpnGateway(Actor):
         self._peers = []
         await in_thread(devices.remove_vpn, self._names)
         self._guard.set_policy(None)
+
+    async def _relay(self, gateway: str, layout: NetworkLayout) -> None:
+        wanted = relay.relay_table(layout, map(ip_network, self._network.topology.node(gateway).pod_cidrs))
+        exists = await in_thread(nftables.has_rules, 0, self._names.vpn_table, relay.CHAIN)
+        if not exists or wanted != self._relay_table:
+            await self._stop()
+            await in_thread(nftables.commit, [wanted])
+            await in_thread(relay.forget_flows)
+            self._relay_table = wanted
 
     async def _serve(self, config: pb.GatewayConfig, policy: RoutePolicy, layout: NetworkLayout) -> None:
         self._follow_services(layout.families)

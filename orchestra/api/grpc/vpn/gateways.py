@@ -70,8 +70,8 @@ def _rank(node: core.Node, site_sizes: Counter[str]) -> tuple[int, ...]:
     )
 
 
-def default_node(nodes: Sequence[core.Node]) -> str:
-    """Returns the ready node that suits best as the gateway. Raises: PreconditionFailed."""
+def _suitable(nodes: Sequence[core.Node]) -> list[core.Node]:
+    """Returns the nodes that can be the gateway or its relay, with the easiest to reach first."""
     suitable = [
         node
         for node in nodes
@@ -80,13 +80,38 @@ def default_node(nodes: Sequence[core.Node]) -> str:
         # Only an agent that does not run as root sets this label.
         and IDS_LABEL not in node.metadata.labels
     ]
+    site_sizes = Counter(map(site_of, nodes))
+    return sorted(suitable, key=lambda node: (_rank(node, site_sizes), node.metadata.name))
+
+
+def _without_keys(nodes: Sequence[core.Node]) -> set[str]:
+    """Returns the nodes that get no keys of private names."""
+    return away_nodes(nodes).keys() - {node.metadata.name for node in nodes if is_marked_as_master(node)}
+
+
+def relay_for(gateway: str, nodes: Sequence[core.Node]) -> str:
+    """Returns the public node through which clients reach a gateway at home, or "" if they dial that."""
+    without_keys = _without_keys(nodes)
+    for node in _suitable(nodes)[:1]:
+        host = public_address(node)
+        # The packets keep their IP family in the pod network.
+        has_family = any((":" in cidr) == (":" in host) for cidr in node.spec.podCIDRs)
+        if host and has_family and node.metadata.name in without_keys and gateway not in without_keys:
+            return node.metadata.name
+    return ""
+
+
+def default_node(nodes: Sequence[core.Node]) -> str:
+    """Returns the ready node that suits best as the gateway. Raises: PreconditionFailed."""
+    suitable = [node.metadata.name for node in _suitable(nodes)]
     if not suitable:
         raise PreconditionFailed(
             "the VPN needs a ready node that has a pod network and whose agent runs as root: "
             "see `orchestra get nodes`"
         )
-    site_sizes = Counter(map(site_of, nodes))
-    return min(suitable, key=lambda node: (_rank(node, site_sizes), node.metadata.name)).metadata.name
+    without_keys = _without_keys(nodes)
+    with_keys = next((name for name in suitable if name not in without_keys), "")
+    return with_keys if with_keys and relay_for(with_keys, nodes) else suitable[0]
 
 
 def join_endpoint(host: str, port: int) -> str:
@@ -161,8 +186,7 @@ def routes_problem(node: str, state: pb.GatewayState, proxy_nodes: Sequence[str]
 
 def keys_problem(name: str, nodes: Sequence[core.Node]) -> str:
     """Returns why a gateway serves private names without their certificates and passwords, or ""."""
-    is_master = any(is_marked_as_master(node) for node in nodes if node.metadata.name == name)
-    if is_master or name not in away_nodes(nodes):
+    if name not in _without_keys(nodes):
         return ""
     return (
         f"the gateway {name} is a public node, and gets no keys of private names. Clients get a self-signed "
@@ -177,6 +201,7 @@ def gateway_status(
     state: pb.GatewayState,
     ranges: ClusterRanges,
     service_cidrs: Sequence[IpNetwork],
+    relay: core.Node | None = None,
 ) -> pb.GatewayStatus:
     """Returns the values that the clients' configurations share. `node` is empty if it does not exist."""
     cidr = IPv4Network(gateway.cidr)
@@ -193,12 +218,15 @@ def gateway_status(
     reported = "" if ip_problem(state.address) else state.address
     # A node whose InternalIP is its address in the mesh between sites has its LAN address as an ExternalIP.
     external = (each.address for each in node.status.addresses if each.type == "ExternalIP")
-    host = public_address(node) or next((each for each in external if not ip_problem(each)), reported)
+    host = public_address(relay or node) or next(
+        (each for each in external if not ip_problem(each)), reported
+    )
     if host and not gateway.endpoint:
         status.gateway.endpoint = join_endpoint(host, vpn.VPN_PORT)
     # The pods' ranges are needed for headless Services.
     own = (ip_network(vpn.gateway_address(cidr, version)) for version in versions)
     status.routes.extend(str(each) for each in (*own, *service_cidrs, *ranges.pods))
+    status.gateway.relay = "" if relay is None else relay.metadata.name
     status.source_cidrs.extend(str(vpn.client_range(cidr, version)) for version in versions)
     status.source_cidrs.extend(
         str(ip_network(vpn.source_address(ip_network(each, strict=False)))) for each in node.spec.podCIDRs

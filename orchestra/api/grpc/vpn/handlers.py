@@ -80,7 +80,7 @@ class VpnHandlers:
             raise BadRequest(f"a WireGuard public key has {vpn.KEY_BYTES} bytes, not all of which are zero")
         owner = await self._owner(request.ownership)
         stored = self._records.gateway()
-        gateway = stored or await self._completed(pb.Gateway())
+        gateway = stored or await self._completed(pb.Gateway(), chooses_relay=True)
         key = (await self._working_state(gateway.node)).public_key
         wanted = pb.Client(name=request.name, public_key=request.public_key, gateway_key=key)
         client = await self._records.add(wanted, owner, gateway)
@@ -145,7 +145,7 @@ class VpnHandlers:
             new.endpoint = gateways.parse_endpoint(request.endpoint) if request.endpoint else ""
         if request.HasField("cidr"):
             new.cidr = await self._cidr(request.cidr)
-        new = await self._completed(new)
+        new = await self._completed(new, chooses_relay=old is None or request.HasField("node"))
         if old is None or new.node != old.node:
             await self._objects.get(NODE, "", new.node)
             await self._working_state(new.node)
@@ -190,10 +190,15 @@ class VpnHandlers:
             raise NotFound("the cluster has no VPN gateway yet: `orchestra vpn add NAME` sets one up")
         return gateway
 
-    async def _completed(self, gateway: pb.Gateway) -> pb.Gateway:
+    async def _completed(self, gateway: pb.Gateway, *, chooses_relay: bool) -> pb.Gateway:
         """Returns the settings with defaults for the node and the range."""
-        node = gateway.node or gateways.default_node((await self._objects.list(NODE)).items)
-        return pb.Gateway(node=node, endpoint=gateway.endpoint, cidr=gateway.cidr or await self._cidr(""))
+        nodes = (await self._objects.list(NODE)).items
+        node = gateway.node or gateways.default_node(nodes)
+        relay = gateways.relay_for(node, nodes) if chooses_relay else gateway.relay
+        if chooses_relay and relay and not (await self._working_state(relay)).supports_relay:
+            raise PreconditionFailed(f"the agent of the node {relay} is too old to relay the VPN: upgrade it")
+        cidr = gateway.cidr or await self._cidr("")
+        return pb.Gateway(node=node, endpoint=gateway.endpoint, cidr=cidr, relay=relay)
 
     async def _cidr(self, wanted: str) -> str:
         ranges = ranges_of(await self._objects.get(SERVICE_CIDR, "", KUBERNETES))
@@ -202,7 +207,7 @@ class VpnHandlers:
         in_use = [*ranges.pods, *ranges.pod_limits, *services, ranges.mesh or gateways.DEFAULT_MESH_CIDR]
         return gateways.choose_cidr(wanted, in_use, nodes)
 
-    async def _state(self, node: str) -> pb.GatewayState:
+    async def _state(self, node: str, role: str = "gateway") -> pb.GatewayState:
         """Like `query_gateway`, but with the master's own rights. A problem names the node."""
         previous_caller = CALLER.set(MasterCaller())
         try:
@@ -212,7 +217,7 @@ class VpnHandlers:
         finally:
             CALLER.reset(previous_caller)
         if state.problem:
-            state.problem = f"the gateway node {node}: {state.problem}"
+            state.problem = f"the {role} node {node}: {state.problem}"
         return state
 
     async def _working_state(self, node: str) -> pb.GatewayState:
@@ -243,14 +248,14 @@ class VpnHandlers:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _gateway_status(self, gateway: pb.Gateway, state: pb.GatewayState) -> pb.GatewayStatus:
-        try:
-            node = await self._objects.get(NODE, "", gateway.node)
-        except NotFound:
-            node = core.Node()
+        nodes = (await self._objects.list(NODE)).items
+        by_name = {each.metadata.name: each for each in nodes}
+        node = by_name.get(gateway.node, core.Node())
         ranges = ranges_of(await self._objects.get(SERVICE_CIDR, "", KUBERNETES))
         services = service_networks((await self._objects.list(SERVICE_CIDR)).items)
-        status = gateways.gateway_status(gateway, node, state, ranges, services)
-        nodes = (await self._objects.list(NODE)).items
+        status = gateways.gateway_status(gateway, node, state, ranges, services, by_name.get(gateway.relay))
+        if status.gateway.relay and not status.problem:
+            status.problem = (await self._state(gateway.relay, "relay")).problem
         unserved = gateways.routes_problem(gateway.node, state, proxy_nodes(nodes))
         status.routes_problem = unserved or gateways.keys_problem(gateway.node, nodes)
         return status

@@ -7,7 +7,7 @@ The configuration is not part of a session's initial snapshot. An agent keeps th
 sessions, until it is sent another one or a removal. So a new leader can take its time to compute it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from ipaddress import IPv4Network
 from typing import TYPE_CHECKING, Final
 
@@ -36,14 +36,13 @@ class VpnFeed:
     ) -> None:
         self._sessions = sessions
         self._set_sources = set_sources
-        # The gateway's node and its encoded GatewayConfig. Both are empty while there are no clients. It is
-        # None until this leader has read the store.
-        self._current: tuple[str, bytes] | None = None
+        # The encoded GatewayConfig of each of `nodes`. It is None until this leader has read the store.
+        self._current: Mapping[str, bytes] | None = None
 
     @property
-    def gateway(self) -> str:
-        """The gateway's node, or "" while there are no clients."""
-        return self._current[0] if self._current else ""
+    def nodes(self) -> list[str]:
+        """The nodes of the gateway and its relay, while there are clients."""
+        return list(self._current or ())
 
     async def run(self, credentials: "CredentialCache", authorizer: "CachingAuthorizer") -> None:
         """Follows the VPN's clients and the roles of their owners, until it is cancelled."""
@@ -51,14 +50,14 @@ class VpnFeed:
         self._update_sources(credentials)
         await credentials.wait_until_current()
         while VPN_GATEWAY_ID not in credentials.by_id:
-            self.publish("", b"")
+            self.publish({})
             await credentials.wait_for_change(credentials.revision)
         await import_in_thread("orchestra.control.agents.feeds.vpn_config")
         from orchestra.control.agents.feeds.vpn_config import ConfigWatcher
 
-        def publish(node: str, config: bytes) -> None:
+        def publish(configs: Mapping[str, bytes]) -> None:
             self._update_sources(credentials)
-            self.publish(node, config)
+            self.publish(configs)
 
         await ConfigWatcher(credentials, authorizer, publish).run()
 
@@ -72,21 +71,19 @@ class VpnFeed:
         gateway = Gateway.FromString(stored.vpn)
         self._set_sources((gateway.node, IPv4Network(gateway.cidr)))
 
-    def publish(self, node: str, config: bytes) -> None:
-        """Sets the gateway's node and its encoded GatewayConfig, and sends them if they have changed."""
-        if (node, config) != self._current:
-            self._current = node, config
+    def publish(self, configs: Mapping[str, bytes]) -> None:
+        """Sets the encoded GatewayConfigs by node, and sends them if they have changed."""
+        if configs != self._current:
+            self._current = configs
             for session in self._sessions:
                 self.update_agent(session)
 
     def update_agent(self, session: AgentSession) -> None:
-        """Queues the configuration if the session is the gateway's, or a removal if its agent has one."""
+        """Queues the configuration of the session's node, or else a removal if its agent has one."""
         if self._current is None or session.has_vpn_config is None:
             return
-        node, config = self._current
-        is_gateway = session.node == node
-        if is_gateway or session.has_vpn_config:
-            session.has_vpn_config = is_gateway
-            obj = agent.OrderedObject(vpn=config if is_gateway else b"")
-            order = agent.Order(object=obj, removed=not is_gateway)
+        config = self._current.get(session.node, b"")
+        if config or session.has_vpn_config:
+            session.has_vpn_config = bool(config)
+            order = agent.Order(object=agent.OrderedObject(vpn=config), removed=not config)
             session.outbox.push(_KEY, agent.Orders(orders=[order]).SerializeToString())

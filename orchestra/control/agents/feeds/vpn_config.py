@@ -82,14 +82,14 @@ class ConfigWatcher:
 
     It first removes the clients whose owners have lost the right to them.
 
-    `publish` takes the gateway's node and its encoded GatewayConfig, which are empty if there is no client.
+    `publish` takes the encoded GatewayConfigs of the gateway and its relay by node, or none without clients.
     """
 
     def __init__(
         self,
         credentials: CredentialCache,
         authorizer: CachingAuthorizer,
-        publish: Callable[[str, bytes], None],
+        publish: Callable[[Mapping[str, bytes]], None],
     ) -> None:
         self._credentials = credentials
         self._records = VpnRecords(credentials)
@@ -150,7 +150,7 @@ class ConfigWatcher:
 
     async def _evaluate(self, gateway: pb.Gateway | None, clients: Sequence[pb.Client]) -> None:
         if gateway is None or not clients:
-            self._publish("", b"")
+            self._publish({})
             return
         by_subject = await self._grants_by_subject({key for each in clients for key in _subjects_of(each)})
         evaluated = []
@@ -162,7 +162,10 @@ class ConfigWatcher:
             evaluated.append((client, distinct.setdefault(grants, grants)))
         config = build_config(gateway.cidr, evaluated)
         config.endpoint_host = gateway.endpoint.rpartition(":")[0]
-        self._publish(gateway.node, config.SerializeToString())
+        configs = {gateway.node: config}
+        if gateway.relay:
+            configs[gateway.relay] = pb.GatewayConfig(cidr=gateway.cidr, relay_to=gateway.node)
+        self._publish({node: each.SerializeToString() for node, each in configs.items()})
 
     async def _grants_by_subject(self, subjects: Collection[str]) -> dict[str, set[ServiceGrant]]:
         """Returns the grants of these users and groups. It reads each binding and each role only once."""

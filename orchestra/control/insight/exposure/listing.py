@@ -181,7 +181,7 @@ class _Survey:
             kubelets=_by_port(kubelets),
             image_servers=_by_port(self._hub.image_peers.ports.items()),
             mesh_members=[] if mesh is None else [each.member.name for each in mesh.stored.members],
-            vpn_gateways=list(filter(None, [self._hub.vpn.gateway])),
+            vpn_gateways=self._hub.vpn.nodes,
             monitored=list(dict.fromkeys(filter(None, map(component_of, services)))),
         )
 

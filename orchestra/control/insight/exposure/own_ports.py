@@ -31,7 +31,7 @@ class Listeners(NamedTuple):
     kubelets: NodesByPort
     image_servers: NodesByPort
     mesh_members: Collection[str]
-    # The VPN's gateway, if it has clients.
+    # The VPN's gateway and its relay, if it has clients.
     vpn_gateways: Collection[str]
     # The components whose metrics a monitoring stack has asked for.
     monitored: Collection[Component]

@@ -9,10 +9,12 @@ from orchestra.api.grpc.vpn.gateways import (
     default_node,
     keys_problem,
     parse_endpoint,
+    relay_for,
     routes_problem,
 )
 from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
 from orchestra.cli.printing.wireguard_config import config_text
+from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.network.sites import UPLINK_ANNOTATION
 from orchestra.pb import core
 from orchestra.pb import vpn_v1_pb2 as pb
@@ -29,6 +31,14 @@ def test_a_public_gateway_beside_a_home_is_said_to_lack_the_private_keys():
     nodes = [node("vm", "198.51.100.1"), node("pi", "10.0.0.2")]
     assert "orchestra label node vm orchestra.dev/home=true" in keys_problem("vm", nodes)
     assert keys_problem("pi", nodes) == keys_problem("vm", nodes[:1]) == ""
+
+
+def test_a_public_node_beside_a_home_only_relays():
+    nodes = [node("vm", "198.51.100.1"), node("pi", "10.0.0.2")]
+    nodes[0].spec.podCIDRs.append("10.244.1.0/24")
+    assert (default_node(nodes), relay_for("pi", nodes), relay_for("vm", nodes)) == ("pi", "vm", "")
+    nodes[0].metadata.labels[HOME_LABEL] = "true"
+    assert (default_node(nodes), relay_for("vm", nodes)) == ("vm", "")
 
 
 def test_a_ready_node_with_a_public_address_is_preferred():
