@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterable
 from typing import Final
 
-from orchestra.linux.ip import IpNetwork
+from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.linux.netlink import NETFILTER, Netlink
 from orchestra.objects.network.wireguard.vpn import VPN_PORT
 from orchestra_agent.network.addressing.layout import NetworkLayout
@@ -21,7 +21,7 @@ CHAIN: Final = "to_gateway"
 
 def relay_table(layout: NetworkLayout, gateway_cidrs: Iterable[IpNetwork]) -> str:
     """Returns the nft text of the table. `gateway_cidrs` are the pod ranges of the gateway's node."""
-    targets = {cidr.version: cidr[1] for cidr in gateway_cidrs}
+    targets: dict[int, Ip] = {cidr.version: cidr[1] for cidr in gateway_cidrs}
     arriving = []
     leaving = []
     for family in layout.families:
