@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.errors import UsageError
 from orchestra.base.log import get_logger
+from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.daemons.master_flags import FLAGS, RELOADABLE, settings_of
@@ -40,6 +41,10 @@ def run_master_command(session: Session) -> int:
     from orchestra.master.run import run_master
 
     initial_settings = config.live.value
+    if initial_settings.join and is_terminal(descriptor=0):
+        from orchestra.cli.daemons.master_question import confirm_join
+
+        confirm_join(session, initial_settings)
     own_paths = (initial_settings.data_dir, initial_settings.key_file, initial_settings.audit.path)
     private_paths.record(*filter(None, own_paths))
     accept_faults = partial(_accept_faults, with_parent=config.options.with_parent)

@@ -6,6 +6,7 @@ from ipaddress import IPv4Network
 import pytest
 
 from orchestra.base.errors import UsageError
+from orchestra.cli.daemons.master_question import is_on_own_lan
 from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_findings, paths_to_probe
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import find_dropping_chains
@@ -99,6 +100,12 @@ def test_only_a_master_on_the_own_lan_is_known_to_share_the_site(address, master
     networks = IPv4Network(f"{address}/24", strict=False), IPv4Network("10.8.0.0/24")
     facts = MachineFacts(address="10.8.0.2", default_address=address, networks=networks)
     assert is_beside_a_master(facts, [master]) is expected
+
+
+def test_a_master_that_joins_by_hand_asks_unless_another_is_on_its_lan():
+    networks = [IPv4Network("192.168.1.0/24"), IPv4Network("198.51.100.0/24")]
+    hosts = ("192.168.1.5", "127.0.0.1", "192.168.2.5", "198.51.100.7", "[fd00::1]", "pi.example.org")
+    assert [host for host in hosts if is_on_own_lan([f"{host}:7070"], networks)] == [*hosts[:2]]
 
 
 def test_routed_networks_are_one_site():
