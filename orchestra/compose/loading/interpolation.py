@@ -45,9 +45,15 @@ def interpolate_tree(context: LoadContext, node: Node, lookup: Lookup, path: Key
         items = enumerate(node.value)
         return node.derive([interpolate_tree(context, each, lookup, (*path, index)) for index, each in items])
     if isinstance(node.value, str) and "$" in node.value:
-        text = interpolate(context, node.value, lookup, node.location, path)
-        has_variables = text != node.value.replace("$$", "$")
-        return node.substituted(text, node.value) if has_variables else node.derive(text)
+        values = []
+
+        def recording_lookup(name: str) -> str | None:
+            values.append(lookup(name))
+            return values[-1]
+
+        text = interpolate(context, node.value, recording_lookup, node.location, path)
+        # A default is written in the file, like any other value.
+        return node.substituted(text, node.value) if any(values) else node.derive(text)
     return node
 
 

@@ -66,7 +66,7 @@ services:
     volumes: ["./{PASSWORD}:/data:ro"]
     labels:
       traefik.enable: "true"
-      traefik.http.routers.shop.rule: Host(`${{HOST_NAME:-shop.test}}`)
+      traefik.http.routers.shop.rule: Host(`${{HOST_NAME}}`)
       {LONG_KEY}: a b
   db:
     image: busybox
@@ -119,7 +119,7 @@ async def edge(site):
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def shop(site, edge):
-    folder = site.project("shop", SHOP, {f"{PASSWORD}/file": PASSWORD})
+    folder = site.project("shop", SHOP, {f"{PASSWORD}/file": PASSWORD, ".env": "HOST_NAME=shop.test"})
     said = await folder.type("compose up -d")
     assert "warning" not in said.err.lower()
     await until_routed("shop.test", "first")
@@ -318,7 +318,7 @@ async def test_traefik_follows_an_update_after_restarts_of_agent_and_master(site
         assert routed("shop.test") == "404 page not found\n"
         assert await pod_uids(site, "edge") == uids
     finally:
-        shop.write(".env", "")
+        shop.write(".env", "HOST_NAME=shop.test")
         await shop.type("compose up -d")
         await until_routed("shop.test", "first")
 
