@@ -13,9 +13,12 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from orchestra.base.errors import Violation
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.manifests import load_documents
+from orchestra.objects.own_names.problems import problems_in
+from orchestra.objects.own_names.usages import usages_in
 from orchestra.objects.pods.static_pods import FROM_FILE, HASH, SOURCE
 from orchestra.pb import core
 
@@ -53,6 +56,7 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     # Validation has become stricter since Orchestra 0.4.0. An error that 0.4.0 did not report is `lenient`,
     # and is ignored here so that older manifests still run.
     errors = [each for each in validate_create(pod) if not each.lenient]
+    errors += (Violation(f"{each.path}[{each.key}]", why) for each, why in problems_in(pod, usages_in(pod)))
     if errors:
         return f"{path}: " + "; ".join(map(str, errors))
     return pod

@@ -58,6 +58,13 @@ def _check_labels(values: list[str]) -> None:
             raise UsageError(f'"{key}={value}" is not valid: {problem}')
         if problem := self_assigned_node_label(key):
             raise UsageError(problem)
+        # An agent with other labels saves the memory for the list of names.
+        if "orchestra" in key.lower():
+            from orchestra.objects.own_names.problems import problem_of
+            from orchestra.objects.own_names.usages import Usage, is_own_key
+
+            if is_own_key(key) and (problem := problem_of(Usage("", "label", "Node", key, value))):
+                raise UsageError(f'"{key}={value}" is not valid: {problem}')
 
 
 def parse_pairs(flag: str, values: list[str]) -> dict[str, str]:

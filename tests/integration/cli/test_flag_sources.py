@@ -115,6 +115,7 @@ def test_what_is_no_setting_is_refused(line):
         ({"capacity": {"cpu": "lots"}}, "capacity cpu"),
         ({"labels": {"a": "b c"}}, "not valid"),
         ({"labels": {"node-restriction.kubernetes.io/a": "b"}}, "cannot give itself"),
+        ({"labels": {"orchestra.dev/exposure": "private"}}, "no effect on the kind Node"),
     ],
 )
 def test_values_are_checked_without_a_file(values, message):

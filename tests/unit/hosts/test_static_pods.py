@@ -33,6 +33,10 @@ def test_static_pod_has_the_nodes_name_and_a_hash(tmp_path: Path) -> None:
         ("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: s}\n", "must contain exactly one Pod"),
         (POD.replace("name: a", "name: A_B"), "spec.containers[0].name"),
         ("", "must contain exactly one Pod"),
+        (
+            POD.replace("name: web", "name: web, annotations: {orchestra.dev/exposur: private}"),
+            'did you mean "orchestra.dev/exposure"?',
+        ),
     ],
 )
 def test_mistakes_have_a_path_and_a_line(tmp_path: Path, text: str, says: str) -> None:
