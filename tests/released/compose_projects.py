@@ -1,5 +1,6 @@
 """Two Compose projects that a release deploys, and that keep their data and connections under today's code."""
 
+import re
 from pathlib import Path
 
 from tests.released.site import ROOT, Site
@@ -75,11 +76,17 @@ class ComposeProjects:
         for project, service in (("wiki", "web"), ("proxy", "proxy")):
             assert await self._shell(project, service, f"timeout 5 wget -qO- {urls}") == "kept\n" * len(files)
 
+    async def _until_status_names(self, projects: str) -> None:
+        ending = re.compile(rf"internal networks: {projects}(?![,\w])")
+        await until(lambda: self._site.run("status", "-s", self._master), lambda said: ending.search(said[1]))
+
     async def check(self) -> None:
         """Runs after the upgrade."""
         await self._check_data_and_names()
+        await self._until_status_names("proxy, wiki")
         await self._compose("wiki", "up", "-d")
         await self._send("unchanged")
+        await self._until_status_names("proxy")
         assert await self._running_containers() == self._containers
 
         # The project `proxy` stays as the release has deployed it.

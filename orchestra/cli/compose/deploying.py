@@ -46,6 +46,7 @@ from orchestra.objects.network.published_ports import SUSPENDED
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import PREDECESSORS, STOPPED_CONTAINERS
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import PROTECTED
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -114,7 +115,7 @@ def _content(obj: ApiObject) -> ApiObject:
     copy.CopyFrom(obj)
     for name in ("resourceVersion", "managedFields", "generation"):
         copy.metadata.ClearField(name)
-    for name in (STOPPED_CONTAINERS, PREDECESSORS, SUSPENDED):
+    for name in (STOPPED_CONTAINERS, PREDECESSORS, SUSPENDED, PROTECTED):
         copy.metadata.annotations.pop(name, None)
     if "status" in copy.DESCRIPTOR.fields_by_name:
         copy.ClearField("status")

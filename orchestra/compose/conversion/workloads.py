@@ -69,6 +69,7 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     # The name stays the same when the service changes, because the templates of its dependents contain it.
     # A Job is immutable, so `plans.py` has the old one deleted first.
     metadata = context.metadata(group.name, group.label)
+    metadata.annotations[start_order.PROTECTED] = "true"
     deploy = group.leader.service.get("deploy", {})
     context.add_user_labels(metadata, deploy.get("labels", {}), group.leader.path("deploy", "labels"))
     workload: batch.Job | apps.Deployment | apps.StatefulSet | apps.DaemonSet

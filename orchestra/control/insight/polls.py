@@ -4,13 +4,17 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.control.insight.exposure.findings import inherited_findings, old_agent_findings
+from orchestra.control.insight.exposure.findings import (
+    inherited_findings,
+    old_agent_findings,
+    old_project_findings,
+)
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.cluster import actor_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import cel_findings, master_findings, sign_in_outage
-from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, NODE, SERVICE_CIDR, STATEFUL_SET
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
@@ -89,6 +93,8 @@ class PolledState:
     async def poll_exposure(self) -> None:
         informers = self._hub.informers
         found = list(old_agent_findings(informers.of(NODE).list()))
+        workload_kinds = DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB
+        found += old_project_findings(each for kind in workload_kinds for each in informers.of(kind).list())
         policy = stored_policy(informers.of(SERVICE_CIDR).get("", KUBERNETES))
         if policy is not None and policy.inherited_sites:
             await import_in_thread("orchestra.control.insight.exposure.listing")

@@ -16,7 +16,7 @@ introduction: |
   their meaning. [Ingress](../how-to/ingress.md#annotations) lists the annotations of other ingress controllers
   that Orchestra understands.
 
-  **Any other name is an error**, and so is a name in a place where it has no effect. The masters check annotations,
+  **Any other name is an error**, and so is a name in a place where it has no effect. Orchestra checks annotations,
   labels and a pod's choice of nodes, also in templates and custom resources. What is already stored only causes a
   warning: in an update, a rollback or a restore, and in the objects that controllers make from it.
 
@@ -947,6 +947,13 @@ sections:
       by: "`orchestra compose`"
       means: The pod has only `internal` networks, so it resolves no names outside the cluster.
       see: reference/compose.md#names-and-networks
+    orchestra.dev/compose-protected:
+      where: annotation of a workload
+      by: "`orchestra compose`"
+      means: >-
+        Its substituted values are in Secrets, and its `internal` networks are closed. `orchestra status` names the
+        projects whose workloads lack it.
+      see: reference/compose.md#substituted-values
     orchestra.dev/compose-names:
       where: annotation of a headless Service
       by: "`orchestra compose`"

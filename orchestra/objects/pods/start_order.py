@@ -22,6 +22,8 @@ EXCLUSIVE: Final = "orchestra.dev/exclusive"
 # Pod labels: the name of the pod's Compose service, and a hash of that service's configuration.
 SERVICE_LABEL: Final = "orchestra.dev/compose-service"
 CONFIG_HASH_LABEL: Final = "orchestra.dev/config-hash"
+# On a Compose workload: its substituted values are in Secrets, and internal networks are closed.
+PROTECTED: Final = "orchestra.dev/compose-protected"
 # On all objects of a Compose project. Its value, like that of SERVICE_LABEL, is derived from the name.
 PROJECT_LABEL: Final = "orchestra.dev/compose-project"
 # On a project's objects outside its namespace: the name of that namespace.

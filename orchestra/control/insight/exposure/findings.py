@@ -6,6 +6,8 @@ from orchestra import __version__
 from orchestra.base.versions import orchestra_version_of
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
 from orchestra.objects.findings.finding import Finding, abbreviate_names
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import PROJECT_LABEL, PROTECTED
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -55,4 +57,21 @@ def old_agent_findings(nodes: Iterable[core.Node]) -> Iterator[Finding]:
             "upgrade Orchestra there",
             is_fatal=False,
             id="exposure/old-agents",
+        )
+
+
+def old_project_findings(workloads: Iterable[ApiObject]) -> Iterator[Finding]:
+    """Yields a warning about the Compose projects that lack protections until their next `up`."""
+    projects = {
+        each.metadata.labels[PROJECT_LABEL]
+        for each in workloads
+        if PROJECT_LABEL in each.metadata.labels and PROTECTED not in each.metadata.annotations
+    }
+    if projects:
+        yield Finding(
+            "Compose projects that an older release has deployed may show viewers the values from .env, and "
+            f"have open internal networks: {', '.join(sorted(projects))}",
+            "run `orchestra compose up -d` for each, with all of its profiles",
+            is_fatal=False,
+            id="exposure/old-compose-projects",
         )

@@ -2,7 +2,9 @@
 
 import pytest
 
+from orchestra.control.insight.exposure.findings import old_project_findings
 from orchestra.objects.pods.isolation import OPTIONS_REVISION_LABEL, RUNTIME_LABEL
+from orchestra.objects.pods.start_order import PROTECTED
 from orchestra_agent.pod_model.spec.environment import expand
 from tests.unit.compose.conversion.converting import node, run, service
 from tests.unit.objects.traffic import making
@@ -124,3 +126,19 @@ def test_what_an_older_node_would_get_wrong_is_refused(keys, is_refused):
     old.metadata.labels.update({RUNTIME_LABEL: "namespaces", OPTIONS_REVISION_LABEL: "2"})
     result = run(service(keys), files=FILES, nodes=[old], may_fail=True)
     assert ("has an older Orchestra" in result.notes("error")) == is_refused
+
+
+@pytest.mark.parametrize(("keys", "kind"), [("restart: always", "Deployment"), ("restart: 'no'", "Job")])
+def test_status_names_a_project_of_an_older_release(keys, kind):
+    result = run(service(keys))
+    workload = result.all(kind)["app"]
+    assert not list(old_project_findings([workload, type(workload)()]))
+    del workload.metadata.annotations[PROTECTED]
+    [finding] = old_project_findings([workload])
+    assert finding.problem.endswith(f": {result.conversion.project}")
+
+
+def test_a_default_is_converted_like_a_written_value():
+    written = run(service("command: [a, b], environment: {A: c}"))
+    default = run(service("command: [a, '${B:-b}'], environment: {A: '${C-c}'}"), files=FILES)
+    assert default.template("app") == written.template("app")
