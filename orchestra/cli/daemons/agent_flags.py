@@ -63,7 +63,8 @@ def _check_labels(values: list[str]) -> None:
             from orchestra.objects.own_names.problems import problem_of
             from orchestra.objects.own_names.usages import Usage, is_own_key
 
-            if is_own_key(key) and (problem := problem_of(Usage("", "label", "Node", key, value))):
+            problem = problem_of(Usage("", "label", "Node", key, value)) if is_own_key(key) else ""
+            if problem:
                 raise UsageError(f'"{key}={value}" is not valid: {problem}')
 
 
