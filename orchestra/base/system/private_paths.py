@@ -36,6 +36,8 @@ _ESSENTIAL: Final = frozenset((
 ))  # fmt: skip
 # A record may precede its path by this long.
 _CREATION_SECONDS: Final = 600
+# A record is dated this far ahead, because systemd-tmpfiles and tmpwatch remove old files from /var/tmp.
+_LIFETIME_SECONDS: Final = 10 * 365 * 86400
 
 
 def is_within(path: str, directory: str) -> bool:
@@ -66,13 +68,16 @@ def _record(path: str) -> None:
             # The record is still renewed, because that wakes the agents.
             path = target
             replaced.append(link)
-        elif time.time() - status.st_mtime > _CREATION_SECONDS and _is_removed(target):
+        elif time.time() - status.st_ctime > _CREATION_SECONDS and _is_removed(target):
             replaced.append(link)
     # Another user could occupy a predictable name.
     name = _PREFIX + os.urandom(8).hex()
+    ahead = time.time() + _LIFETIME_SECONDS
     for folder in FOLDERS:
         try:
             os.symlink(path, f"{folder}/{name}")
+            # Reading the link would reset an access time that is not the later one.
+            os.utime(f"{folder}/{name}", (ahead + 1, ahead), follow_symlinks=False)
         except OSError as error:
             log.warning("cannot record a path that containers must not see", path=path, why=error)
             continue

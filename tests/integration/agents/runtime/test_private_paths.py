@@ -181,6 +181,13 @@ def test_another_users_record_counts_only_for_that_users_files(place: Path) -> N
         assert [path for path in found if path.startswith(f"{place}/")] == expected
 
 
+def test_a_record_is_not_old_for_a_cleaner_of_temporary_files(place: Path) -> None:
+    private_paths.record(place)
+    links = Path(private_paths.FOLDERS[0]).glob(".orchestra-private-*")
+    (record,) = (link.lstat() for link in links if os.path.realpath(link) == str(place))
+    assert record.st_mtime - record.st_ctime > 5 * 365 * 86400
+
+
 def test_a_kernel_without_a_recent_landlock_is_unusable() -> None:
     kernels = [(0, "x86_64"), (2, "x86_64"), (4, "riscv64"), (4, "aarch64"), (9, "riscv64")]
     assert [bool(landlock.why_unusable(*kernel)) for kernel in kernels] == [True, True, True, False, False]
