@@ -97,8 +97,12 @@ def test_no_container_finds_a_secret_and_what_a_manifest_names_works(
             search.assert_finds_only_the_control(name, trees, secrets)
 
         script = f"tool; sh {home}/script.sh; sh ../../public.sh; echo own >$HOME/file; cat $HOME/file; pwd"
+        script += "; python3 -c 'import multiprocessing as m, tempfile; tempfile.mkstemp(); m.Lock()'"
         container = {"name": "main", "command": ["sh", "-ec", script], "workingDir": f"{home}/project"}
         spec = {"restartPolicy": "Never", "containers": [container]}
+        if user == "landlock":
+            spec["volumes"] = [{"name": "shm", "hostPath": {"path": "/dev/shm"}}]
+            container["volumeMounts"] = [{"name": "shm", "mountPath": "/dev/shm"}]
         manifest = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "uses"}, "spec": spec}
         shell(f"echo {shlex.quote(json.dumps(manifest))} | orchestra apply -f -")
         said = shell(
