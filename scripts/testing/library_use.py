@@ -26,6 +26,10 @@ class Allowance(NamedTuple):
 
 
 _PYTHON = "python<3.16"
+_CONNECTOR = Allowance(
+    "aiohttp<4",
+    "tests/integration/access/test_local_socket.py::test_an_agents_event_loop_reaches_the_registry_at_the_local_socket",
+)
 # By file and by what it uses.
 ALLOWED = {
     ("agents/orchestra_agent/runtime/spawner/containers/child.py", "sys.meta_path"): Allowance(
@@ -54,6 +58,8 @@ ALLOWED = {
     ("orchestra/images/building/archives.py", "_proc_member"): Allowance(
         _PYTHON, "tests/unit/images/building/test_archives.py::test_refusals"
     ),
+    ("orchestra/images/distribution/unix_connector.py", "_create_connection"): _CONNECTOR,
+    ("orchestra/images/distribution/unix_connector.py", "_factory"): _CONNECTOR,
     ("orchestra/aio/python_programs.py", "pip._vendor"): Allowance(
         "pip<28", "tests/integration/laptops/test_other_systems.py::test_images_and_backups_are_made"
     ),

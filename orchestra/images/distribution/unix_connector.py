@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
 
 class UnixConnector(aiohttp.UnixConnector):
+    # aiohttp has no public way to use a socket that is connected already.
     async def _create_connection(
         self, req: aiohttp.ClientRequest, traces: "list[Trace]", timeout: aiohttp.ClientTimeout
     ) -> ResponseHandler:
