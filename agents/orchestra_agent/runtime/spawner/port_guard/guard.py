@@ -3,8 +3,9 @@
 A TCP socket is restricted when it begins to listen, and a UDP socket when it binds a port of its own choice.
 All other sockets are clients, which need their replies.
 
-The spawner may be unable to borrow a socket, as under Docker's seccomp profile or Yama's ptrace_scope 2, or
-to restrict it. The pod can then serve only at loopback addresses.
+The spawner may be unable to borrow a socket, as under Docker's seccomp profile, or to restrict it. The pod
+can then serve only at loopback addresses. If it may not even read a process's memory, as under Yama's
+ptrace_scope 2 without root and namespaces, that process can bind no socket.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ _MAPPED_IPV4 = bytes(10) + b"\xff\xff"
 _IPV6_LOOPBACK = f"{1:032x}"
 # A program listens right after it has bound its socket, so only this many sockets are remembered.
 _LOCAL_SOCKETS_MAX = 256
+_SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
 
 
 class PortGuard(Serializable):
@@ -94,6 +96,9 @@ class PortGuard(Serializable):
             return
         fd, sockaddr = call.decode()
         name = os.readlink(f"/proc/{call.thread}/fd/{fd}")
+        # The kernel refuses the call. Closing a borrowed file could block, as on a FUSE file system.
+        if not name.startswith("socket:"):
+            return
         if sockaddr is None:
             # If the bind has failed, listen(2) takes a port at all addresses. So the socket itself counts.
             try:
@@ -133,7 +138,9 @@ class PortGuard(Serializable):
             for pid, fd in _sockets_of(pids):
                 try:
                     borrowed = _borrow(pid, fd)
-                except OSError:
+                except OSError as error:
+                    if error.errno in _SHORTAGES:
+                        raise
                     # It has been closed. Or it could not be borrowed at its bind either, and so is local.
                     continue
                 with borrowed:
@@ -185,8 +192,8 @@ def _sockets_of(pids: Iterable[int]) -> list[tuple[int, int]]:
     """Returns the process and the descriptor of each socket."""
     sockets = {}
     for pid in pids:
-        # Processes end and descriptors close meanwhile.
-        with contextlib.suppress(OSError):
+        # Processes end and descriptors close meanwhile. A process that cannot be traced is out of reach.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
             if not _is_in_machine_network(pid):
                 continue
             for fd in os.listdir(f"/proc/{pid}/fd"):
