@@ -22,6 +22,8 @@ from orchestra.objects.pods.isolation import IDS_LABEL
 from orchestra.objects.pods.network import (
     HOST,
     NETWORK_LABEL,
+    NO_RANGE,
+    POD_NETWORK,
     VXLAN,
     ZONE_LABEL,
     gives_pods_addresses,
@@ -63,11 +65,15 @@ def _address_of(node: core.Node) -> str:
     return next((each.address for each in node.status.addresses if each.type == "InternalIP"), "")
 
 
-def _address_without_cidrs(node: core.Node | None) -> str:
-    """Returns the address of a node that asks for no pod CIDRs, and "" for any other."""
-    if node is None or node.spec.podCIDRs or node.metadata.labels.get(NETWORK_LABEL) != HOST:
+def address_without_cidrs(node: core.Node | None) -> str:
+    """Returns the address of a node that asks for no pod CIDRs or can get none, and "" for any other."""
+    if node is None or node.spec.podCIDRs:
         return ""
-    return _address_of(node)
+    # A node that is just joining does not count, or each join would cause two updates for all agents.
+    is_refused = any(
+        each.type == POD_NETWORK and not each.message.endswith(NO_RANGE) for each in node.status.conditions
+    )
+    return _address_of(node) if is_refused or node.metadata.labels.get(NETWORK_LABEL) == HOST else ""
 
 
 def _network_of(node: core.Node, site: str, why_no_cidrs: str = "") -> agent.OrderedObject:
@@ -170,7 +176,7 @@ class NetworkFeed:
                 load_balancer_pool=ranges.pool,
                 encryption=_ENCRYPTIONS.get(ranges.encryption, agent.ClusterNetwork.ENCRYPTION_OFF),
                 exposure_policy=(f"{name}={stored[name]}" for name in policy.ANNOTATIONS if name in stored),
-                nodes_without_cidrs=sorted(set(map(_address_without_cidrs, self._nodes.list())) - {""}),
+                nodes_without_cidrs=sorted(set(map(address_without_cidrs, self._nodes.list())) - {""}),
             )
             self._add_dns_files(network)
             update = _encode_update(agent.OrderedObject(cluster_network=network))
@@ -189,7 +195,7 @@ class NetworkFeed:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
-        if _address_without_cidrs(old) != _address_without_cidrs(new):
+        if address_without_cidrs(old) != address_without_cidrs(new):
             self._send_cluster_network()
         if new is not None and new.spec.podCIDRs:
             update = _encode_update(_network_of(new, self._site_of(new)))
