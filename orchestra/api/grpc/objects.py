@@ -211,6 +211,7 @@ class ObjectsService:
         representation = await representation_for(self._objects, "Apply", request)
         applied, outcome = await self._objects.apply(
             await representation.from_request(request.object),
+            empty_fields=request.empty_fields,
             dry_run=request.dry_run,
             write_options=representation.write_options(request),
         )

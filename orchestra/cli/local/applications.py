@@ -126,4 +126,6 @@ class Applications:
             self._resolve(self._loaded, [*map(CustomKind, await client.kinds(only_custom=True))])
         objects = namespaces_first(self._loaded.objects)
         seconds = self._session.options.timeout
-        return await deploy(client, cluster, objects, progress.show, progress.say, seconds)
+        return await deploy(
+            client, cluster, objects, self._loaded.manifests, progress.show, progress.say, seconds
+        )

@@ -91,13 +91,13 @@ class Applier:
         # the Namespace of `obj`. Unlike Kubernetes, Orchestra lets a request include such objects
         # (`planned`), and the server treats them as existing.
         planned = self._planned.needed_by(obj)
+        written = self.loaded.manifests[id(obj)].data
         if not options.server_side:
-            return await client.apply(obj, dry_run=dry_run, planned=planned)
+            return await client.apply(obj, dry_run=dry_run, planned=planned, manifest=written)
         manifest: Any = obj
         if kind_of(obj).is_built_in:
             # Send the manifest as it is written: a protobuf message cannot represent null or an empty list.
-            parsed_manifest = self.loaded.manifests[id(obj)]
-            manifest = parsed_manifest.data
+            manifest = written
             if kind_of(obj).namespaced:
                 manifest = {
                     **manifest,

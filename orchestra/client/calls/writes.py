@@ -88,18 +88,26 @@ class WriteCalls(KindCalls):
         *,
         dry_run: bool = False,
         planned: Sequence[ApiObject | Mapping[str, Any]] = (),
+        manifest: Mapping[str, Any] | None = None,
         timeout: float | None = None,
     ) -> tuple[ObjectOrAnyT, Outcome]:
         """Creates an object, or merges it into the existing one, as `kubectl apply` does.
 
+        A null or an empty list clears a field, but a message can hold neither: pass a dictionary.
+        manifest: the dictionary from which the message `obj` was decoded, for its nulls and empty lists.
         planned: as for `create`. Raises: Invalid.
         """
+        from orchestra.objects.patches.empty_fields import empty_fields
+
         request = api.ApplyRequest(
             object=await self._to_envelope_when_served(obj),
             dry_run=dry_run,
             field_manager=self._field_manager,
             planned=map(to_envelope, planned),
         )
+        empty = {} if request.object.HasField("custom") else empty_fields(manifest or obj)
+        if empty:
+            request.empty_fields = json.dumps(empty).encode()
         answer = await self._call(
             lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
         )

@@ -147,10 +147,15 @@ class SyncObjectCalls(Wrapper[Client]):
         *,
         dry_run: bool = False,
         planned: Sequence[ApiObject | Mapping[str, Any]] = (),
+        manifest: Mapping[str, Any] | None = None,
         timeout: float | None = None,
     ) -> tuple[ObjectOrAnyT, Outcome]:
         """Creates an object, or merges it into the existing one, as `kubectl apply` does. Raises: Invalid."""
-        return self._run(lambda client: client.apply(obj, dry_run=dry_run, planned=planned, timeout=timeout))
+        return self._run(
+            lambda client: client.apply(
+                obj, dry_run=dry_run, planned=planned, manifest=manifest, timeout=timeout
+            )
+        )
 
     def server_apply(
         self,

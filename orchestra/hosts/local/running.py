@@ -4,7 +4,7 @@ They deploy the user's manifests, and keep the cluster running until the user st
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from orchestra.aio.waiting import first_of
@@ -16,6 +16,7 @@ from orchestra.objects.kinds import JOB, SERVICE, ApiObject, kind_of
 
 if TYPE_CHECKING:
     from orchestra.client import Client
+    from orchestra.objects.manifests import ManifestObject
     from orchestra.pb import batch, core
 
 Step: TypeAlias = Callable[[], Awaitable[None]]
@@ -47,6 +48,7 @@ async def deploy(
     client: "Client",
     cluster: ClusterRecord,
     objects: Sequence[ApiObject],
+    manifests: "Mapping[int, ManifestObject]",
     show: Show,
     say: Show,
     seconds: float = 0,
@@ -55,11 +57,11 @@ async def deploy(
 
     `show` receives a progress line, which the next one replaces. `say` receives lines that stay on the
     screen. `seconds` limits the wait for each object, and 0 selects the default. Returns the Services among
-    the objects, as the cluster has stored them.
+    the objects, as the cluster has stored them. `manifests` has the source of each object, by its id().
     """
     services = []
     for obj in objects:
-        applied, outcome = await client.apply(obj)
+        applied, outcome = await client.apply(obj, manifest=manifests[id(obj)].data)
         say(f"{kind_of(applied).singular}/{applied.metadata.name} {outcome}")
         if kind_of(applied) is SERVICE:
             services.append(cast("core.Service", applied))

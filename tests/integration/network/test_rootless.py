@@ -422,7 +422,7 @@ def test_a_policy_holds_for_other_machines_at_published_ports(laptop: Laptop) ->
         create(laptop, *objects, admit("192.168.77.2/32"))
         laptop.orchestra("wait", "--for=condition=Ready", "--timeout=120s", "pod/shop-1", "pod/shop-2")
         until(lambda: answers(8090) and answers(8091))
-        create(laptop, *objects, admit("192.168.77.3/32"), verb="apply")
+        create(laptop, *objects, policy("shop", ingress=[]), verb="apply")
         until(lambda: not any(map(answers, (8091, 8090, 8090))))
         assert fetch("http://192.168.77.1:8091") == WELCOME
     finally:

@@ -42,10 +42,16 @@ class ApplyingWriter(Writer):
     """Adds `apply` and `server_apply` to the basic write verbs."""
 
     async def apply(
-        self, obj: ObjectT, *, dry_run: bool = False, write_options: WriteOptions = DEFAULT_OPTIONS
+        self,
+        obj: ObjectT,
+        *,
+        empty_fields: bytes = b"",
+        dry_run: bool = False,
+        write_options: WriteOptions = DEFAULT_OPTIONS,
     ) -> tuple[ObjectT, Outcome]:
         """Creates the object, or merges the changes since the last apply into the stored one.
 
+        empty_fields: as in the gRPC message ApplyRequest.
         Raises: BadRequest, Invalid, Conflict, and what create() raises.
         """
         kind = kind_of(obj)
@@ -53,11 +59,14 @@ class ApplyingWriter(Writer):
         if not name:
             raise BadRequest("apply needs metadata.name: a generateName works with create only")
         write_options = self._with_custom_version(kind, write_options, obj)
-        work_bytes = weight_of(obj)
+        work_bytes = weight_of(obj) + len(empty_fields)
         old = None
         # The object as JSON, with its new last-applied annotation.
         manifest = await self._run_pure(
-            kind, write_options, work_bytes, partial(patching.applied_manifest, obj, write_options.resource)
+            kind,
+            write_options,
+            work_bytes,
+            partial(patching.applied_manifest, obj, write_options.resource, empty_fields),
         )
 
         def merge_into(found: ObjectT, write_options: WriteOptions) -> "ObjectT | None":

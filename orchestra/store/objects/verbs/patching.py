@@ -37,6 +37,7 @@ from orchestra.objects.patches import (
     three_way,
     three_way_merge,
 )
+from orchestra.objects.patches.empty_fields import restore_empty_fields
 from orchestra.objects.patches.operations import unknown_operation_fields
 from orchestra.objects.patches.strategic import is_directive
 from orchestra.objects.strategies.secret import fold_string_data
@@ -283,23 +284,32 @@ def _without_type(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return {key: value for key, value in manifest.items() if key not in ("apiVersion", "kind")}
 
 
-def applied_manifest(obj: ApiObject, resource: Resource | None = None) -> dict[str, Any]:
-    """Returns the object as a manifest for apply, with its last-applied annotation added."""
+def applied_manifest(obj: ApiObject, resource: Resource | None, empty_fields: bytes) -> dict[str, Any]:
+    """Returns the object as a manifest for apply, with its last-applied annotation. Raises: BadRequest."""
     if isinstance(obj, core.Secret) and obj.stringData:
         # Moves stringData into data, so that a key which a later apply leaves out is removed from data.
         obj = copy_of(obj)
         fold_string_data(obj)
     manifest = to_manifest(obj, fill_required=False)
+    _remove_server_fields(manifest, resource)
+    annotations = manifest["metadata"].setdefault("annotations", {})
+    annotations.pop(LAST_APPLIED, None)
+    last_applied = _last_applied(obj, manifest)
+    schema = schema_of(type(obj))
+    if empty_fields and not schema.is_custom:
+        restore_empty_fields(schema, manifest, load_patch(empty_fields))
+        _remove_server_fields(manifest, resource)
+    manifest["metadata"]["annotations"][LAST_APPLIED] = last_applied
+    return manifest
+
+
+def _remove_server_fields(manifest: dict[str, Any], resource: Resource | None) -> None:
     # The status is kept only for a custom kind without the status subresource.
     if resource is None or resource.stored.is_built_in or resource.has_status:
         manifest.pop("status", None)
     metadata = manifest.setdefault("metadata", {})
     for server_only in ("uid", "resourceVersion", "generation", "creationTimestamp", "managedFields"):
         metadata.pop(server_only, None)
-    annotations = metadata.setdefault("annotations", {})
-    annotations.pop(LAST_APPLIED, None)
-    annotations[LAST_APPLIED] = _last_applied(obj, manifest)
-    return manifest
 
 
 def _last_applied(obj: ApiObject, manifest: dict[str, Any]) -> str:
