@@ -105,23 +105,41 @@ def with_symlinks(path: str) -> list[str]:
     return [] if names else [*found, current]
 
 
-def installations(folders: Iterable[str], homes: frozenset[str]) -> set[str]:
-    """Returns the paths that the programs in these folders of a PATH need, and the symlinks to them."""
+def installations(folders: Iterable[str], homes: frozenset[str], *, with_scripts: bool) -> set[str]:
+    """Returns the paths that the programs in these folders of a PATH need, and the symlinks to them.
+
+    A folder that is no installation's, such as ~/bin, has the user's own files. Of these, only links to
+    installations count, and `with_scripts` the other programs.
+    """
     found: set[str] = set()
     for folder in {os.path.normpath(each) for each in folders if each.startswith("/")}:
         if folder not in _SYSTEM_FOLDERS and os.path.isdir(folder):
-            found |= _installations_in(folder, homes, os.stat(folder).st_mtime_ns)
+            found |= _installations_in(folder, homes, with_scripts, os.stat(folder).st_mtime_ns)
     return found
 
 
 @functools.lru_cache(maxsize=256)
-def _installations_in(folder: str, homes: frozenset[str], _modified_ns: int) -> frozenset[str]:
+def _installations_in(
+    folder: str, homes: frozenset[str], with_scripts: bool, _modified_ns: int
+) -> frozenset[str]:
     if os.path.realpath(folder) in homes:
         return frozenset()
     names = os.listdir(folder) if os.access(folder, os.R_OK) else []
+    entries = [f"{folder}/{name}" for name in names]
     # pipx, uv and venv link to programs that are installed elsewhere.
-    links = filter(os.path.islink, (f"{folder}/{name}" for name in names))
-    return frozenset((*with_symlinks(folder), *installations_of(links, homes, [folder])))
+    links = filter(os.path.islink, entries)
+    if _is_installed(folder, homes):
+        return frozenset((*with_symlinks(folder), *installations_of(links, homes, [folder])))
+    if not with_scripts:
+        entries = [link for link in links if _is_installed(os.path.dirname(os.path.realpath(link)), homes)]
+    return frozenset(installations_of(entries, homes))
+
+
+def _is_installed(folder: str, homes: Collection[str]) -> bool:
+    """Whether a folder of programs belongs to an installation."""
+    prefix, name = os.path.split(folder)
+    is_users_own = os.path.realpath(prefix).removesuffix("/.local") in homes and not _base_of_venv(prefix)
+    return name in ("bin", "sbin", "shims") and not is_users_own
 
 
 def installations_of(
@@ -141,17 +159,14 @@ def installations_of(
 
 def _installation(folder: str, homes: Collection[str]) -> Iterator[str]:
     """Yields the parts of the installation that has this folder of programs."""
-    prefix, name = os.path.split(folder)
-    if name not in ("bin", "sbin", "shims"):
-        return
+    prefix = os.path.dirname(folder)
     parts: list[str] = []
-    real_prefix = os.path.realpath(prefix)
-    if base := _base_of_venv(prefix):
+    if not _is_installed(folder, homes):
+        # The programs of `pip install --user` need ~/.local/lib. ~/.local/share has all applications' data.
+        parts += ["lib"] if folder.endswith("/.local/bin") else []
+    elif base := _base_of_venv(prefix):
         parts += _BELOW_PYTHON
         yield from (f"{os.path.dirname(base)}/{each}" for each in _BELOW_PYTHON)
-    elif real_prefix.removesuffix("/.local") in homes:
-        # ~/.local/share has the data of all applications.
-        parts += [name] if real_prefix in homes else [name, "lib"]
     else:
         parts += _BELOW_INSTALLATION
         parts += _BELOW_MANAGER if os.path.isdir(f"{prefix}/shims") else ()

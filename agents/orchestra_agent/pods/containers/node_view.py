@@ -62,7 +62,9 @@ def with_view(
     if root.base == "programs":
         root = replace(root, shown=node_programs.system_paths())
         view["base"] = root.shown
-        found = node_programs.installations(node_variables["PATH"].split(":"), private.homes)
+        found = node_programs.installations(
+            node_variables["PATH"].split(":"), private.homes, with_scripts=False
+        )
         revealed = _without_private(found, private)
     else:
         view["base"] = ("/",)
@@ -88,7 +90,9 @@ def revealed_paths(
     exact, mentioned = named_paths(words)
     # A script that merely mentions ~/.aws/credentials does not get it, but ~/.venv/bin/python is a program.
     plain = [path for path in mentioned if "/." not in path]
-    found = node_programs.installations(variables.get("PATH", "").split(":"), private.homes)
+    found = node_programs.installations(
+        variables.get("PATH", "").split(":"), private.homes, with_scripts=True
+    )
     found |= node_programs.installations_of((*exact, *mentioned), private.homes)
     found.update(node_programs.editable_packages(list(found)))
     named = _without_private((each for path in (*exact, *plain) for each in with_symlinks(path)), private)

@@ -150,11 +150,22 @@ def test_a_path_reveals_installations_but_not_what_is_beside_them(place: Path) -
     )  # fmt: skip
     (place / ".local/bin/black").symlink_to("../share/pipx/black/bin/black")
     (place / "bin/documents").symlink_to("../documents")
-    folders = [str(place / name) for name in ("", "bin", ".local/bin", ".cargo/bin")]
-    assert {os.path.relpath(path, place) for path in installations(folders, frozenset([str(place)]))} == {
-        "bin", ".local/bin", ".local/lib", ".local/bin/black", ".local/share/pipx/black/bin/black",
-        ".local/share/pipx/black/bin", ".local/share/pipx/black/lib", ".cargo/bin",
+    make(place, "scripts/backup", "scripts/.env")
+    (place / "scripts/.env").chmod(0o600)
+    (place / "bin/backup").symlink_to("../scripts/backup")
+    folders = [str(place / name) for name in ("", "bin", "scripts", ".local/bin", ".cargo/bin")]
+
+    def revealed(with_scripts: bool) -> set[str]:
+        found = installations(folders, frozenset([str(place)]), with_scripts=with_scripts)
+        return {os.path.relpath(path, place) for path in found}
+
+    installed = {
+        ".local/bin/black", ".local/share/pipx/black/bin/black", ".local/share/pipx/black/bin",
+        ".local/share/pipx/black/lib", ".local/lib", ".cargo/bin",
     }  # fmt: skip
+    scripts = {"bin/tool", "bin/backup", "scripts/backup", ".local/bin/tool"}
+    assert revealed(with_scripts=False) == installed
+    assert revealed(with_scripts=True) == installed | scripts
 
 
 def test_a_manifest_reveals_state_only_by_its_exact_name(place: Path) -> None:
