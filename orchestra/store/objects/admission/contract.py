@@ -105,6 +105,8 @@ class Request(Generic[ObjectT_co]):
     # validation. The requests for the others have this flag, reuse the first one's `preconditions`, and go
     # straight to the commit.
     is_preadmitted: bool = False
+    # The warnings of `warn_if_stored`.
+    held_warnings: tuple[str, ...] = ()
 
     @property
     def namespace(self) -> str:
@@ -146,6 +148,10 @@ class Request(Generic[ObjectT_co]):
         error = forbidden(self.kind.resource, self.name, why)
         error.violations = causes
         return error
+
+    def warn_if_stored(self, warning: str) -> None:
+        """Warns about an effect of the written object, unless the write fails. A dry run gets it too."""
+        self.held_warnings += (warning,)
 
     def refuse_if_strict(self, why: str) -> None:
         """Reports a problem that Kubernetes refuses, but that Orchestra 0.4.0 accepted.

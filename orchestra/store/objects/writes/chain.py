@@ -241,6 +241,9 @@ class WriteChain:
                 await self._review_dispatcher.configurations.refresh()
                 if not request.kind.is_built_in:
                     await self._crd_cache.catch_up()
+        else:
+            for warning in request.held_warnings:
+                request.write_options.warn(warning)
         return written
 
     async def _run_steps(self, request: WriteRequest, kv: KeyValue | None) -> Written | WriteConflict:

@@ -219,7 +219,7 @@ def _places_of(nodes: Sequence[core.Node]) -> dict[str, NodePlace]:
 
 def _warn(request: Request[ApiObject], statement: str, purpose: str, subcommand: str) -> None:
     text = _warning(request.kind, request.namespace, request.name, statement, purpose, subcommand)
-    request.write_options.warn(text)
+    request.warn_if_stored(text)
 
 
 def _warning(kind: Kind, namespace: str, name: str, statement: str, purpose: str, subcommand: str) -> str:

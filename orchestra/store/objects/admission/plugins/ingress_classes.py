@@ -68,7 +68,7 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
             from orchestra.objects.ingress.parsing import messages_for_author
 
             for message in messages_for_author(request.obj):
-                request.write_options.warn(message)
+                request.warn_if_stored(message)
             return
         _refuse_unenforced(request, name)
         # A dry run gets no warning: the user may be applying the IngressClass together with the Ingress, and
@@ -76,7 +76,7 @@ class IngressWarnings(LookupPlugin["networking.Ingress"]):
         is_new_name = request.old is None or name != class_of(request.old)
         needs_class = is_new_name and not request.dry_run and name == request.obj.spec.ingressClassName
         if needs_class and OWN_CLASS in served and all(each.metadata.name != name for each in classes):
-            request.write_options.warn(
+            request.warn_if_stored(
                 f'The IngressClass "{name}" does not exist. To have Orchestra serve this Ingress, use the '
                 f'class "{OWN_CLASS}", or create "{name}" with the controller {CONTROLLER}'
             )
@@ -93,7 +93,7 @@ class PolicyForOtherController(LookupPlugin["networking.NetworkPolicy"]):
 
         class_name = admitted_class(request.obj)
         if class_name and class_name in served_names(await self._lookups.list_uncached(INGRESS_CLASS)):
-            request.write_options.warn(advice_for(request.obj.metadata.name, class_name))
+            request.warn_if_stored(advice_for(request.obj.metadata.name, class_name))
 
 
 class UnservedTraefikRoute(LookupPlugin["custom.CustomObject"]):
@@ -108,7 +108,7 @@ class UnservedTraefikRoute(LookupPlugin["custom.CustomObject"]):
     async def admit(self, request: "Request[custom.CustomObject]") -> None:
         if "traefik" in served_names(await self._lookups.list_uncached(INGRESS_CLASS)):
             kind = request.kind.kind
-            request.write_options.warn(
+            request.warn_if_stored(
                 f"Orchestra does not serve {kind}s, and Traefik has no IngressClass here. Write "
                 f"{_REPLACEMENTS[kind]} instead, or install Traefik"
             )
@@ -132,4 +132,4 @@ def _refuse_unenforced(request: "Request[networking.Ingress]", class_name: str) 
             # A private Ingress that was deleted comes back as private, even without the annotation.
             remedy = f"set the annotation to {PUBLIC}" if key == EXPOSURE else "remove the annotation"
             raise request.forbidden(f"{why}. Use the class {OWN_CLASS}, or {remedy}")
-        request.write_options.warn(why)
+        request.warn_if_stored(why)

@@ -96,7 +96,7 @@ class DnsSettingsWarnings(LookupPlugin["core.ConfigMap"]):
         from orchestra.objects.nodes.declared_features import DNS_SETTINGS
         from orchestra.objects.pods.network import gives_pods_addresses
 
-        warn = request.write_options.warn
+        warn = request.warn_if_stored
         if custom_dns.is_too_large(request.obj):
             warn(f"cluster DNS ignores this ConfigMap: it has more than {custom_dns.BYTES_MAX >> 10} KiB")
             return

@@ -76,7 +76,7 @@ class ResizeOnNode(LookupPlugin["core.Pod"]):
         # Kubernetes refuses this. Releases up to 0.6.0 left it to the agent, which reports it as Infeasible.
         why = "" if node is None else resizes.why_infeasible(new, node)
         if why:
-            request.write_options.warn(f"the resize will not take effect: {why}")
+            request.warn_if_stored(f"the resize will not take effect: {why}")
 
 
 class PodTopologyLabels(LookupPlugin["core.Pod"]):

@@ -47,7 +47,7 @@ class OwnNames(LookupPlugin[ApiObject]):
         if new:
             raise invalid(request.kind.kind, request.name, violations)
         for each in violations:
-            request.write_options.warn(str(each))
+            request.warn_if_stored(str(each))
 
     async def _not_stored(self, request: Request[ApiObject], usages: Iterable[Usage]) -> list[Usage]:
         """Returns the usages that come from no stored object."""

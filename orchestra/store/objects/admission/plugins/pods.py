@@ -146,4 +146,4 @@ class PodRuntimeClass(LookupPlugin["core.Pod"]):
             if found is not None:
                 warning = runtime_classes.handler_warning(found.handler)
                 if warning:
-                    request.write_options.warn(f"spec.runtimeClassName: {warning}")
+                    request.warn_if_stored(f"spec.runtimeClassName: {warning}")

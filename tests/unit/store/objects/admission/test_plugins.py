@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.clock import ManualClock
-from orchestra.base.errors import Forbidden, Invalid
+from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.pb import core, networking, scheduling
@@ -126,6 +126,18 @@ async def test_an_ingress_that_gets_the_default_class_is_warned_about_on_each_wr
     changed.spec.ingressClassName = stored.spec.ingressClassName
     await objects.update(changed, write_options=options)
     assert [each.partition(".")[0] for each in said[1:]] == ["This Ingress is not served"]
+
+
+async def test_a_refused_write_is_not_described_as_stored(objects: ObjectStore) -> None:
+    said = []
+    options = WriteOptions(warn=said.append)
+    made = ingress("a", "a.org/ web", auth_type="digest")
+    made.spec.ingressClassName = "orchestra"
+    await objects.create(made, write_options=options)
+    assert [each.partition(".")[0] for each in said] == ["This Ingress is not served"]
+    with pytest.raises(AlreadyExists):
+        await objects.create(made, write_options=options)
+    assert len(said) == 1
 
 
 async def test_warnings_for_nginx_end_when_that_controller_is_installed(objects: ObjectStore) -> None:
