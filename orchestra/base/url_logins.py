@@ -6,7 +6,7 @@ second "@" or ":". So they take a part of such a password for the host.
 
 import re
 from typing import Final
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 HOW_TO_ESCAPE: Final = (
     'in a user name or a password, write "/" as %2F, "?" as %3F, "#" as %23 and "%" as %25, and after the '
@@ -41,6 +41,19 @@ def with_escaped_proxy_login(url: str) -> str:
     """Escapes the login of a proxy's URL. That has no path, so its last "@" ends any password."""
     scheme, authority, rest = _split(url)
     return scheme + _escaped_before_host(authority + rest)
+
+
+def has_escape_in_login(url: str) -> bool:
+    """Whether a login has an escape that may have been meant literally."""
+    return bool(re.search("%(?!25)[0-9A-Fa-f]{2}", _split(url)[1].rpartition("@")[0]))
+
+
+def with_login_for_latin1(url: str) -> str:
+    """Returns the URL for a library that sends a login as Latin-1, so that it sends the bytes of UTF-8."""
+    scheme, authority, rest = _split(with_escaped_login(url))
+    login, at, host = authority.rpartition("@")
+    parts = (quote(unquote(each, encoding="latin-1"), safe="") for each in login.split(":", 1))
+    return scheme + ":".join(parts) + at + host + rest
 
 
 def _escaped_before_host(text: str) -> str:

@@ -89,7 +89,9 @@ async def _save_and_test(session: Session, secret: core.Secret) -> pb.Destinatio
         return pb.Destination(failure=f"the leading master has reported no result within {_TEST_SECONDS} s")
 
 
-async def _set_destination(session: Session, name: str, data: Mapping[str, bytes], *, replaces: bool) -> None:
+async def _set_destination(
+    session: Session, name: str, data: Mapping[str, bytes], *, typed_url: bytes, replaces: bool
+) -> None:
     await _statuses(session)
     existing = await _secrets(session)
     old = existing.get(name)
@@ -114,8 +116,7 @@ async def _set_destination(session: Session, name: str, data: Mapping[str, bytes
             await session.client.update(old)
         raise UsageError(status.failure)
     if status.failure:
-        has_escapes = b"%" in data.get("url", data.get("heartbeat", b""))
-        hint = ' (a "%" in a password must be written as %25)' if has_escapes else ""
+        hint = settings.escape_hint(typed_url.decode(errors="replace"), status.failure)
         raise OrchestraError(
             f'the destination "{name}" is saved, but its test has failed: {status.failure}{hint}\n'
             f"The cluster keeps trying. To give up: orchestra notify remove {name}"
@@ -124,7 +125,8 @@ async def _set_destination(session: Session, name: str, data: Mapping[str, bytes
 
 async def _add(session: Session) -> int:
     options = session.options
-    data = {"url": _read_url(session), "after": b"%d" % math.ceil(options.after)}
+    typed_url = _read_url(session)
+    data = {"url": typed_url, "after": b"%d" % math.ceil(options.after)}
     if options.title:
         data["title"] = options.title.encode(errors="replace")
     destination = _parse(data)
@@ -135,7 +137,7 @@ async def _add(session: Session) -> int:
         raise UsageError(
             '--name takes up to 40 lower-case letters, digits and dashes, other than "heartbeat"'
         )
-    await _set_destination(session, name, data, replaces=bool(options.name))
+    await _set_destination(session, name, data, typed_url=typed_url, replaces=bool(options.name))
     session.print_line(f'destination "{name}" saved, and a test message sent')
     if not any(each.service == "heartbeat" for each in await _statuses(session)):
         session.hint("A dead cluster sends nothing. To hear of that too: orchestra notify heartbeat --help")
@@ -145,7 +147,7 @@ async def _add(session: Session) -> int:
 async def _heartbeat(session: Session) -> int:
     data = {"heartbeat": _read_url(session)}
     _parse(data)
-    await _set_destination(session, "heartbeat", data, replaces=True)
+    await _set_destination(session, "heartbeat", data, typed_url=data["heartbeat"], replaces=True)
     session.print_line("heartbeat saved and sent; the cluster requests its URL every minute")
     return 0
 

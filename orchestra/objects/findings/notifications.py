@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
-from orchestra.base.url_logins import HOW_TO_ESCAPE, has_unclear_host, with_escaped_login
+from orchestra.base.url_logins import HOW_TO_ESCAPE, has_escape_in_login, has_unclear_host, with_escaped_login
 
 NAMESPACE: Final = "kube-system"
 SECRET_PREFIX: Final = "orchestra-notify-"
@@ -80,6 +80,13 @@ def _unambiguous(url: str) -> str:
     if has_unclear_host(f"{address}?{other_parameters}"):
         raise ValueError(f"the URL's host is unclear: {HOW_TO_ESCAPE}")
     return with_escaped_login(url)
+
+
+def escape_hint(typed_url: str, failure: str) -> str:
+    """Returns a hint if the server has refused a login in which a "%" was taken for an escape, or else ""."""
+    is_refused = failure.endswith(("status 401", "status 403", "the user name or the password"))
+    applies = is_refused and has_escape_in_login(typed_url)
+    return ' (a "%" in a password must be written as %25)' if applies else ""
 
 
 class Mute(NamedTuple):

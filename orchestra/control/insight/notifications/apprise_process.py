@@ -36,6 +36,8 @@ _PARAMETERS: Final = (
 )  # fmt: skip
 # Parameters with these prefixes are a request's headers, query and fields.
 _PASSED_ON: Final = ("+", "-", ":")
+# The services that use HTTP's Basic authentication.
+_BASIC_SCHEMES: Final = ("apprise", "form", "hassio", "json", "ntfy", "signal")
 _BODY_BYTES_MAX: Final = 16_000
 # With Apprise's 4 s, a slow server would accept a message that counts as failed, and get it again.
 _SOCKET_SECONDS: Final = 15
@@ -102,7 +104,14 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
     )
     settings = {"cto": _SOCKET_SECONDS, "rto": _SOCKET_SECONDS, **settings}
     service = apprise.Apprise.instantiate(settings, asset=asset)
-    return malformed if service is None else service
+    if service is None:
+        return malformed
+    if settings["schema"].startswith(_BASIC_SCHEMES):
+        # requests encodes a login as Latin-1. This makes it send UTF-8, as curl and browsers do.
+        service.user, service.password = (
+            each and each.encode().decode("latin-1") for each in (service.user, service.password)
+        )
+    return service
 
 
 def _send(url: str, message: Message | None) -> Failure | None:

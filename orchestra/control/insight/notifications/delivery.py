@@ -10,6 +10,7 @@ from typing import Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.base.system.trusted_authorities import requests_variables
+from orchestra.base.url_logins import with_login_for_latin1
 from orchestra.control.insight.notifications.failures import Failure, describe_error
 from orchestra.control.insight.notifications.messages import Message
 
@@ -60,7 +61,7 @@ async def send_heartbeat(url: str) -> Failure | None:
         async with (
             asyncio.timeout(_HEARTBEAT_SECONDS),
             ClientSession(trust_env=True) as session,
-            session.get(url) as response,
+            session.get(with_login_for_latin1(url)) as response,
         ):
             return None if response.ok else Failure(f"it answers with the HTTP status {response.status}")
     except (ClientError, OSError, ValueError) as error:
