@@ -6,6 +6,9 @@ OrchestraError.
 
 import errno
 import io
+import os
+import stat
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TextIO
@@ -35,6 +38,28 @@ def write_text(out: TextIO, text: str) -> None:
     with _translating_errors():
         out.write(text)
         out.flush()
+
+
+def make_private(out: TextIO) -> None:
+    """Takes the group's and others' permissions off a regular file of the user. Call it before a credential.
+
+    With sudo, the file belongs to the user who has typed the command.
+    """
+    if IS_WINDOWS:
+        return
+    try:
+        status = os.fstat(out.fileno())
+    except io.UnsupportedOperation:
+        # The stream is in memory.
+        return
+    user = os.geteuid()
+    is_own = status.st_uid == user or (user == 0 and str(status.st_uid) == os.environ.get("SUDO_UID"))
+    if is_own and stat.S_ISREG(status.st_mode) and status.st_mode & 0o077:
+        try:
+            os.fchmod(out.fileno(), status.st_mode & 0o700)
+        except OSError as error:
+            # FAT has no permissions. The credential exists by now, and an error would lose it.
+            print(f"Warning: other users may read the output file: {error.strerror}", file=sys.stderr)
 
 
 def _write_all(file: io.RawIOBase, data: bytes) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 from orchestra.base.errors import Reported
 from orchestra.cli.compose.projects import namespace_for, read_project
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.client.context_writing import write_file
 from orchestra.compose.conversion import Target, convert
 from orchestra.compose.conversion.builds import image_name
@@ -65,8 +66,9 @@ async def run_manifests(session: Session) -> int:
 
 
 def _write(session: Session, text: str) -> None:
+    # The text has the values of the project's variables, among them passwords.
     if session.options.output:
-        # The text has the values of the project's variables, among them passwords.
         write_file(Path(session.options.output), text.encode(errors="surrogateescape"), is_secret=True)
     else:
+        make_private(session.out)
         session.write(text)

@@ -21,6 +21,7 @@ from orchestra.cli.install.accounts import Account, invoking_accounts, record_ac
 from orchestra.cli.install.contexts import give_access, remove_access
 from orchestra.cli.install.questions import ask, confirm
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.client import Client
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.fleet import removal
@@ -156,6 +157,7 @@ async def _set_up_users(session: Session, machine: RemoteHost, accounts: Sequenc
         token = await client.create_join_token(
             ttl_seconds=_JOIN_STRING_HOURS * 3600, description=f"orchestra install on {machine.name}"
         )
+    make_private(session.out)
     is_node = AGENT in machine.installed.roles
     session.print_line(f"\n{machine.name} is a master{' and a node' if is_node else ''}{_at_boot(machine)}.")
     if is_node and not machine.host.agent.get("proxy-ports"):

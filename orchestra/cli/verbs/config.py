@@ -15,6 +15,7 @@ from orchestra.cli.flags import NO_HEADERS, OUTPUT, Flag
 from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.client.context_writing import config_content, save_config
 from orchestra.client.contexts import Config, Context, load_config
 from orchestra.client.credentials import credentials_of_context
@@ -188,6 +189,8 @@ async def _view(session: Session) -> int:
     output_format = session.options.output or "yaml"
     if output_format not in FORMATTERS:
         raise UsageError("--output must be 'yaml' or 'json'")
+    if session.options.raw:
+        make_private(session.out)
     session.write(FORMATTERS[output_format](data))
     return 0
 

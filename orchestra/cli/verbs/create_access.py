@@ -14,6 +14,7 @@ from orchestra.cli.resources.arguments import parse_kind, with_custom_kinds
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.from_flags import parse_key_values
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,
     CLUSTER_ROLE_BINDING,
@@ -102,6 +103,7 @@ async def _create_token(session: Session) -> int:
     name = session.single_argument(what="SERVICEACCOUNT")
     seconds = math.ceil(options.duration)
     pod = options.bound_object_name
+    make_private(session.out)
     session.print_line(
         await session.client.create_token(
             session.namespace, name, seconds=seconds, audiences=options.audience, pod=pod

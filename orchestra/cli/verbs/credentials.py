@@ -19,6 +19,7 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.revocations import admission_notes, notes, removal_lines, shown_name
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.client.context_writing import config_text
 from orchestra.client.contexts import Config, Context
 from orchestra.objects.printers.ages import human_duration
@@ -58,6 +59,7 @@ async def _create_token(session: Session) -> int:
     )
     join_string = parse_join_string(created.join_string)
     join_string = join_string._replace(masters=masters or join_string.masters)
+    make_private(session.out)
     session.print_line(join_string.text())
     if session.out.isatty():
         within = f" within {human_duration(ttl)}" if ttl else ""
@@ -157,6 +159,7 @@ async def _create_user(session: Session) -> int:
         token=created.token,
     )
     # The configuration is only printed, so it has no path.
+    make_private(session.out)
     session.write(config_text(Config(path="", current=name, contexts={name: context})))
     if folder is not None:
         for file, data in (

@@ -25,6 +25,7 @@ from orchestra.cli.dashboard import HOST, BrowserRelay, opening_page, sign_in_li
 from orchestra.cli.flags import Flag
 from orchestra.cli.relay import marked_as_relay
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.cli.verbs import dashboard_publishing
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.pb.access_v1_pb2 import CreateSessionResponse
@@ -70,6 +71,7 @@ async def _dashboard(session: Session) -> int:
     opens_one_namespace = settings.is_namespace_explicit or not await client.can_i("list", "pods")
     namespace = settings.namespace if opens_one_namespace else ""
     if page_url:
+        make_private(session.out)
         session.print_line(sign_in_link(page_url, (await _create_session(session)).code, namespace))
         session.warn(_LINK_NOTICE.format(user=user))
         return 0
@@ -89,6 +91,7 @@ async def _dashboard(session: Session) -> int:
         try:
             with marked_as_relay(), on_signals(("SIGTERM", "SIGHUP"), task.cancel):
                 relay = BrowserRelay(masters, ca_certificates)
+                make_private(session.out)
                 session.print_line(link)
                 session.warn(f"{_LINK_NOTICE.format(user=user)} Ctrl-C signs it out.")
                 await first_of(relay.serve(listener), _open_browser(session, link))

@@ -26,7 +26,8 @@ from orchestra.cli.printing.tables import TableOptions, TablePrinter
 from orchestra.cli.resources.arguments import Selection, select_with_custom_kinds, views_named
 from orchestra.cli.resources.finding import FoundObjects, check_arguments, filenames, find, request_namespace
 from orchestra.cli.session import Session
-from orchestra.objects.kinds import ApiObject, Kind, kind_of
+from orchestra.cli.standard_output import make_private
+from orchestra.objects.kinds import SECRET, ApiObject, Kind, kind_of
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, waking_replicas
 
 if TYPE_CHECKING:
@@ -187,6 +188,8 @@ class _WatchPrinter:
     def __init__(self, session: Session, output: OutputFormat, kind: Kind) -> None:
         self._session = session
         self._output = output
+        if kind is SECRET and not output.is_table:
+            make_private(session.out)
         self._table = TablePrinter(
             kind, _table_options(session, output, with_kind=False, namespaced=kind.namespaced)
         )

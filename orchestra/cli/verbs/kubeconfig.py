@@ -8,6 +8,7 @@ from orchestra.cli.kubeconfig.entries import build_entries, default_name
 from orchestra.cli.kubeconfig.files import Origin, merge_into, with_entries
 from orchestra.cli.kubeconfig.locations import default_path
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.cli.verbs.master_addresses import reachable_master_addresses
 from orchestra.client.contexts import Context, load_config
 from orchestra.client.credentials import DEFAULT_SERVER
@@ -39,6 +40,7 @@ async def write_kubeconfig(session: Session) -> int:
     namespace = settings.namespace if settings.is_namespace_explicit else context.namespace
     entries = built.entries._replace(namespace=namespace)
     if options.kubeconfig == "-":
+        make_private(session.out)
         # None stands for an empty kubeconfig.
         session.write(yaml_text(with_entries(None, entries)))
         if built.needs_forwarder:

@@ -19,6 +19,7 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.invocation import OK
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS
 from orchestra.objects.network import sites
 
@@ -94,6 +95,7 @@ async def _invite(session: Session) -> int:
     invitation = await session.client.invite_to_mesh(
         request.name, request.uplink, site=session.options.site, ttl_seconds=int(session.options.ttl)
     )
+    make_private(session.out)
     session.print_line(invitation_text(invitation))
     if not any(member.endpoints for member in invitation.members):
         session.warn(

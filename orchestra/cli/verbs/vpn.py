@@ -15,6 +15,7 @@ from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.printing.wireguard_config import DNS_MODES, config_text, qr_code
 from orchestra.cli.session import Session
+from orchestra.cli.standard_output import make_private
 from orchestra.objects import names
 from orchestra.objects.network.sites import is_private
 from orchestra.objects.network.wireguard.vpn import KEY_BYTES, VPN_PORT
@@ -108,6 +109,7 @@ async def _add(session: Session) -> int:
     private_key, public_key = _key_pair(options.public_key)
     added = await session.client.vpn.add(name, public_key, _ownership(session))
     text = config_text(added, private_key, options.dns, session.namespace)
+    make_private(session.out)
     session.write(qr_code(text) if options.qr else text)
     secret = "Its private key is shown only once." if private_key else "Fill in its private key."
     session.warn(f'Added the VPN client "{name}". {secret}')
@@ -233,7 +235,7 @@ COMMANDS = (
         "vpn", "Connect laptops and phones to the cluster's Services with WireGuard.", "SUBCOMMAND [options]",
         examples="""
         # A laptop
-        (umask 077; orchestra vpn add laptop > orchestra.conf)
+        orchestra vpn add laptop > orchestra.conf
         sudo wg-quick up ./orchestra.conf
         # A phone: scan the code with the WireGuard app
         orchestra vpn add phone --qr
