@@ -179,7 +179,8 @@ class NodeStatus:
         # NetworkUnavailable is true while the node's IP address is not assigned to this machine.
         network = facts.network_condition(address.value, address.assigned.is_set(), self._clock.wall_ns())
         pod_network_conditions = [self._network.condition(), self._network.policies_condition()]
-        pod_network_conditions += open_pod_ports(self._network.pods.port_guards.unguarded.values())
+        if (port_guards := self._network.pods.port_guards) is not None:
+            pod_network_conditions += open_pod_ports(port_guards.unguarded.values())
         if message := self._network.firewall.closed_ports:
             pod_network_conditions.append(
                 core.NodeCondition(type=PORTS_CLOSED, status="True", reason=FIREWALL, message=message)

@@ -100,7 +100,7 @@ def _network(parts: AgentParts) -> Branch:
     if not is_rootless:
         start("load-balancers", network.servers.run_announcer)
     start("fallback", parts.fallback)
-    start("port-guards", network.pods.port_guards.run)
+    start("port-guards", network.pods.run_port_guards)
     start("recovery", partial(network.recover, label_changed=parts.session.replace_stream))
     start("exposure", network.exposure)
     start("health", network.health_ports.run)

@@ -47,6 +47,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.settings import AgentSettings
 
 if TYPE_CHECKING:
+    from orchestra_agent.network.pod_network.port_guards import PortGuards
     from orchestra_agent.network.routing.paths.prober import PathProber
 
 log = get_logger("agent.network")
@@ -109,7 +110,7 @@ class NodeNetwork:
         self.policies.save = listener.save_policies
         self.policies.record = listener.record_event
         self.policies.changed = listener.conditions_changed
-        self.pods.port_guards.on_unguarded_change = listener.conditions_changed
+        self.pods.on_port_guards = self._connect_port_guards
         proxy.screen = self.policies.screen
         why_unsupported = prerequisites.check_agent(settings.network, runtime.isolation)
         # Whether other nodes reach the pods only through a VXLAN tunnel: either --network asks for that, or
@@ -389,8 +390,14 @@ class NodeNetwork:
         await self._listener.ranges_changed()
         self._report_condition()
 
+    def _connect_port_guards(self, guards: "PortGuards") -> None:
+        guards.on_unguarded_change = self._listener.conditions_changed
+        self._admit_cluster()
+
     def _admit_cluster(self) -> None:
         """Tells the port guards from which addresses the cluster connects."""
+        if self.pods.port_guards is None:
+            return
         cluster = self.topology.cluster
         networks = [self._address.value, *cluster.nodes_without_cidrs]
         for node in self.topology.nodes.values():

@@ -26,7 +26,6 @@ from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import conntrack
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.pod_network.loopback_programs import LoopbackExemptions
-from orchestra_agent.network.pod_network.port_guards import PortGuards
 from orchestra_agent.network.policies.gate import PolicyGate
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import Address, ProxyPort
@@ -46,6 +45,7 @@ if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
     from orchestra_agent.network.compose.separator import Separator
     from orchestra_agent.network.pod_network.host_namespace import HostNamespace
+    from orchestra_agent.network.pod_network.port_guards import PortGuards
     from orchestra_agent.network.services.own_names import OwnNames
 
 log = get_logger("agent.network")
@@ -81,7 +81,10 @@ class PodLinks:
         # Returns the connection to the leader, or None without a session. The agent sets it.
         self.leader: Callable[[], AgentsAsyncStub | None] = lambda: None
         self.policies = PolicyGate()
-        self.port_guards = PortGuards(self._catalog)
+        # None until a pod needs a port guard. `make_port_guards` then calls `on_port_guards`.
+        self.port_guards: PortGuards | None = None
+        self.on_port_guards: Callable[[PortGuards], None] = lambda guards: None
+        self._has_port_guards = asyncio.Event()
         self.compose_pods = self._catalog.compose_pods
         self.separator = OnDemand(self._load_separator)
         self.loopback = LoopbackExemptions(self.rules)
@@ -104,6 +107,24 @@ class PodLinks:
         self._last_connect_at = -_POD_START_SECONDS
         # The network namespace of the node's hostNetwork pods. None if they run in the machine's network.
         self.host_namespace: HostNamespace | None = None
+
+    def make_port_guards(self) -> "PortGuards":
+        """Returns `port_guards`, which the first call imports and creates."""
+        if self.port_guards is None:
+            from orchestra_agent.network.pod_network.port_guards import PortGuards
+
+            self.port_guards = PortGuards(self._catalog)
+            self.on_port_guards(self.port_guards)
+            self._has_port_guards.set()
+        return self.port_guards
+
+    async def run_port_guards(self) -> None:
+        await self._has_port_guards.wait()
+        await self.make_port_guards().run()
+
+    def remove_port_guard(self, uid: str) -> None:
+        if self.port_guards is not None:
+            self.port_guards.remove_pod(uid)
 
     def _load_separator(self) -> "Factory[Separator]":
         from orchestra_agent.network.compose.separator import Separator
@@ -280,7 +301,7 @@ class PodLinks:
         """Frees the addresses and hostPorts of a pod that has ended. The kernel deletes the pod's link."""
         self.pool.release(uid, time.monotonic())
         self.policies.remove_pod(uid)
-        self.port_guards.remove_pod(uid)
+        self.remove_port_guard(uid)
         self._linked.pop(uid, None)
         self.rules.set_extra_frontends(uid, None)
         self.exposure.set_host_ports(uid, None)

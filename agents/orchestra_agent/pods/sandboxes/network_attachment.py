@@ -17,7 +17,7 @@ import socket
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -32,7 +32,6 @@ from orchestra_agent.network.addressing.ipam import ComposePod, NoFreeAddress, p
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.pod_network.connection_drain import wait_for_responses
 from orchestra_agent.network.pod_network.host_ports import HostPortTaken, NoFreePort
-from orchestra_agent.network.pod_network.port_guards import Enforce
 from orchestra_agent.network.services.catalog import LocalComposePod
 from orchestra_agent.pod_model.lifecycle import events
 from orchestra_agent.pod_model.lifecycle.checkpoint import addresses_in
@@ -52,6 +51,9 @@ from orchestra_agent.pods.sandboxes.ports import (
     reserve_ports,
 )
 from orchestra_agent.runtime.contract import RuntimeFailure
+
+if TYPE_CHECKING:
+    from orchestra_agent.network.pod_network.port_guards import Enforce
 
 log = get_logger("agent.pod")
 
@@ -127,7 +129,7 @@ class NetworkAttachment:
 
     def _register_port_guard(self) -> None:
         if self._state.has_port_guard:
-            self._pod_network.port_guards.set_pod(self._pod, self._enforce)
+            self._pod_network.make_port_guards().set_pod(self._pod, self._enforce)
 
     @property
     def needs_port_guard(self) -> bool:
@@ -137,14 +139,14 @@ class NetworkAttachment:
 
     async def guard_ports(self) -> None:
         """Closes the unpublished ports of a new sandbox to other machines. Raises: RuntimeFailure."""
-        self._pod_network.port_guards.remove_pod(self._uid)
+        self._pod_network.remove_port_guard(self._uid)
         self._state.has_port_guard = False
         if self.needs_port_guard:
-            await self._pod_network.port_guards.add_pod(self._pod, self._enforce)
+            await self._pod_network.make_port_guards().add_pod(self._pod, self._enforce)
             self._state.has_port_guard = True
 
     @property
-    def _enforce(self) -> Enforce:
+    def _enforce(self) -> "Enforce":
         return partial(self._context.runtime.guard_ports, self._uid)
 
     def _register_address(self) -> None:
@@ -245,7 +247,7 @@ class NetworkAttachment:
         """Trades the ports of the node for addresses, once the sandbox is closed. Returns like `reserve`."""
         release_ports(self._reserved_ports, self._context.ports)
         self._reserved_ports = {}
-        self._pod_network.port_guards.remove_pod(self._uid)
+        self._pod_network.remove_port_guard(self._uid)
         self._state.has_port_guard = False
         return await self.reserve()
 
@@ -348,7 +350,7 @@ class NetworkAttachment:
             and not self._state.has_port_guard
             and self._state.stage is not Stage.OPENING
         ):
-            self._pod_network.port_guards.note_unguarded(self._pod)
+            self._pod_network.make_port_guards().note_unguarded(self._pod)
         host_namespace = self._pod_network.host_namespace
         if self.is_in_host_namespace and host_namespace is not None:
             host_namespace.add_pod(self._uid, ports_in_manifest(self._pod), self._open_namespace)

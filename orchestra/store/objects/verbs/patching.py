@@ -37,7 +37,6 @@ from orchestra.objects.patches import (
     three_way,
     three_way_merge,
 )
-from orchestra.objects.patches.empty_fields import restore_empty_fields
 from orchestra.objects.patches.operations import unknown_operation_fields
 from orchestra.objects.patches.strategic import is_directive
 from orchestra.objects.strategies.secret import fold_string_data
@@ -297,6 +296,8 @@ def applied_manifest(obj: ApiObject, resource: Resource | None, empty_fields: by
     last_applied = _last_applied(obj, manifest)
     schema = schema_of(type(obj))
     if empty_fields and not schema.is_custom:
+        from orchestra.objects.patches.empty_fields import restore_empty_fields
+
         restore_empty_fields(schema, manifest, load_patch(empty_fields))
         _remove_server_fields(manifest, resource)
     manifest["metadata"]["annotations"][LAST_APPLIED] = last_applied
