@@ -15,7 +15,8 @@ class DiskFiles:
 
     def stat(self, path: str) -> FileInfo:
         found = os.stat(path)
-        return FileInfo(found.st_mode, found.st_size, (found.st_uid, found.st_gid) if IS_LINUX else None)
+        owner = (found.st_uid, found.st_gid) if IS_LINUX else None
+        return FileInfo(found.st_mode, found.st_size, owner, has_permissions=os.name == "posix")
 
     def real_path(self, path: str) -> str:
         return os.path.realpath(path)

@@ -442,7 +442,8 @@ class Binds:
         files = self._context.target.files
         if name not in self._contents and files is not None:
             try:
-                self._contents[name] = read_content(files, self._mounts[name][0].source)
+                source = self._mounts[name][0].source
+                self._contents[name] = read_content(files, source, self._context.project.directory)
             except FileNotFoundError:
                 self._contents[name] = None
             except CannotCopy as error:

@@ -8,6 +8,7 @@ import posixpath
 import re
 import stat
 from collections.abc import Mapping, Sequence
+from pathlib import PurePath
 from typing import Final, Literal
 
 from orchestra.compose.conversion.container.content import READABLE, Content, CopiedFile
@@ -41,7 +42,17 @@ class CannotCopy(Exception):
     """A path cannot be put into a ConfigMap. The message continues a sentence that begins with the path."""
 
 
-def read_content(files: Files, path: str) -> Content:
+def _is_in_private_folder(files: Files, path: str, project_folder: str) -> bool:
+    """Whether a folder above `path` keeps other users out.
+
+    The project's folder and those above it do not count, since most home folders are private.
+    """
+    project = PurePath(files.real_path(project_folder))
+    folders = (each for each in PurePath(files.real_path(path)).parents if not project.is_relative_to(each))
+    return any(not files.stat(str(folder)).is_public for folder in folders)
+
+
+def read_content(files: Files, path: str, project_folder: str) -> Content:
     """Reads a file or a folder. Raises: FileNotFoundError, CannotCopy."""
     try:
         top = files.stat(path)
@@ -49,6 +60,7 @@ def read_content(files: Files, path: str) -> Content:
         copied: list[CopiedFile] = []
         # Each entry is the path to read, and the path in the result.
         pending = [(path, "" if is_folder else re.split(r"[/\\]", path)[-1])]
+        is_private = False
         entry_count = 0
         bytes_left = BYTES_MAX
         while pending:
@@ -57,6 +69,7 @@ def read_content(files: Files, path: str) -> Content:
                 info = files.stat(source)
             except FileNotFoundError:
                 raise CannotCopy(f"has the broken link {name}") from None
+            is_private |= not info.is_public or _is_in_private_folder(files, source, project_folder)
             if stat.S_ISDIR(info.mode):
                 children = files.list_folder(source, ENTRIES_MAX + 1)
                 entry_count += len(children)
@@ -81,14 +94,13 @@ def read_content(files: Files, path: str) -> Content:
         raise
     except OSError as error:
         raise CannotCopy(f"cannot be read ({error.strerror})") from None
-    return Content(sorted(copied), is_folder, top)
+    return Content(sorted(copied), is_folder, top, is_private)
 
 
 def looks_secret(source: str, content: Content) -> bool:
     """Whether copied files belong into a Secret: by their names, or because not everybody may read them."""
-    return bool(_SECRET_FILE.search(source)) or any(
-        _SECRET_FILE.search(file.path) or not file.mode & stat.S_IROTH for file in content.files
-    )
+    paths = (source, *(file.path for file in content.files))
+    return content.is_private or any(map(_SECRET_FILE.search, paths))
 
 
 def _name_with_hash(stem: str, data: Mapping[str, bytes], scope: str) -> str:
@@ -247,12 +259,28 @@ def _mount_reference(
     if source is None:
         return
     content = with_permissions(context, member, reference, definition, source, target, path)
-    is_secret |= "environment" in definition or context.project.is_substituted(section, key, "content")
+    is_secret = is_secret or _is_secret_config(context, key, source, group.label)
     name = mount_content(
         context, group, member, content, stem=key, target=target, is_secret=is_secret, path=(section, key)
     )
     copy, _ = context.objects["Secret" if is_secret else "ConfigMap", context.namespace, name]
     context.add_user_labels(copy.metadata, definition.get("labels", {}), (section, key, "labels"))
+
+
+def _is_secret_config(context: Context, key: str, source: Content, service_label: str) -> bool:
+    """Whether a config goes into a Secret, which viewers cannot read."""
+    definition = context.project.model["configs"][key]
+    if "file" in definition:
+        return source.is_private
+    if "environment" in definition or context.project.is_substituted("configs", key, "content"):
+        return True
+    # In the dashboard, `content` stands in for a file whose mode is unknown. A deployed config keeps its
+    # kind, so that a change between the dashboard and the command line replaces no pod.
+    data = {file.path: file.content for file in source.files}
+    if context.target.files is None:
+        name = _name_with_hash(key, data, f"{context.project_label} {service_label}")
+        return context.existing(kinds.CONFIG_MAP, name) is None
+    return bool(_stored_secret_name(context, key, data, service_label))
 
 
 def _content_of(context: Context, definition: FileObject, path: KeyPath) -> Content | None:
@@ -272,7 +300,7 @@ def _content_of(context: Context, definition: FileObject, path: KeyPath) -> Cont
         context.error((*path, "file"), f"needs the project's files: use `{inline}` or `external` instead")
         return None
     try:
-        return read_content(context.target.files, source)
+        return read_content(context.target.files, source, context.project.directory)
     except FileNotFoundError:
         context.error((*path, "file"), f"{source} does not exist")
     except CannotCopy as error:

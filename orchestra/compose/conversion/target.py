@@ -3,6 +3,7 @@
 Every fact is optional, so that manifests can be printed without a cluster.
 """
 
+import stat
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
@@ -38,6 +39,14 @@ class FileInfo(NamedTuple):
     size: int
     # The uid and the gid. None on macOS and Windows, whose users mean nothing to a container.
     owner: tuple[int, int] | None = None
+    # False on Windows, where the mode does not say who may read the file.
+    has_permissions: bool = True
+
+    @property
+    def is_public(self) -> bool:
+        """Whether every user may read this file, or enter this folder."""
+        needed = stat.S_IXOTH if stat.S_ISDIR(self.mode) else stat.S_IROTH
+        return self.has_permissions and bool(self.mode & needed)
 
 
 class Files(Protocol):

@@ -5,6 +5,7 @@ A master loads pasted text with a `MemoryReader`, so that the text cannot name t
 
 import errno
 import os
+import stat
 import sys
 from collections.abc import Mapping
 from typing import Protocol
@@ -22,6 +23,9 @@ class Reader(Protocol):
     def is_file(self, path: str) -> bool:
         """Whether the path exists and is not a directory."""
 
+    def is_public(self, path: str) -> bool:
+        """Whether a file that has been read is known to be world-readable."""
+
     def read(self, path: str, bytes_max: int) -> bytes:
         """Returns at most `bytes_max` bytes of a file, or of STANDARD_INPUT. Raises OSError."""
 
@@ -36,6 +40,9 @@ class DiskReader:
     def is_file(self, path: str) -> bool:
         # A named pipe counts, because password managers supply `.env` as one.
         return os.path.exists(path) and not os.path.isdir(path)
+
+    def is_public(self, path: str) -> bool:
+        return os.name == "posix" and bool(os.stat(path).st_mode & stat.S_IROTH)
 
     def read(self, path: str, bytes_max: int) -> bytes:
         if path == STANDARD_INPUT:
@@ -59,6 +66,9 @@ class MemoryReader:
 
     def is_file(self, path: str) -> bool:
         return path in self._files
+
+    def is_public(self, path: str) -> bool:
+        return False
 
     def read(self, path: str, bytes_max: int) -> bytes:
         if path not in self._files:

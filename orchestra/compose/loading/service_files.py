@@ -4,6 +4,7 @@ It runs last and only for enabled services, so the files of a disabled service n
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import cast
 
 from orchestra.compose.loading.context import LoadContext
@@ -91,7 +92,9 @@ def _read_label_files(
         defined_at = parse_env_file(context, text, context.file_name(file), from_file, labels.get)
         for label, location in defined_at.items():
             if label not in written:
-                locations[(*path, "labels", label)] = location
+                # The values of a private file are protected like those of variables.
+                private = replace(location, template=f"${{{label}}}")
+                locations[(*path, "labels", label)] = location if context.reader.is_public(file) else private
         labels.update(from_file)
     if labels:
         service["labels"] = {**labels, **written}

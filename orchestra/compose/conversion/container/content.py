@@ -26,3 +26,5 @@ class Content(NamedTuple):
     is_folder: bool = False
     # Of that file or folder, if it is on a disk.
     info: FileInfo | None = None
+    # Whether the permissions on the disk keep some user from reading some of it.
+    is_private: bool = False
