@@ -8,9 +8,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from itertools import islice
 from typing import Final, NamedTuple
 
-from orchestra.base.addresses import host_port
+from orchestra.base.addresses import host_port, is_loopback
 from orchestra.objects.network.exposing import addresses_of, guessed_scheme, port_of, routes_of
 from orchestra.objects.network.path_patterns import literal_prefix
+from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.pb import core, networking
 
 # The most entries in each of the two lists of `Addresses`.
@@ -87,8 +88,12 @@ def _linked_path(path: str) -> str:
 def _service_addresses(services: Sequence[core.Service]) -> Iterator[str]:
     for service in services:
         for each in service.status.loadBalancer.ingress[:1]:
+            host = each.ip or each.hostname
+            if publishes_ports(service) and is_loopback(host_port(host, 0)):
+                # A node of `orchestra up` has a loopback address, but publishes at all of the machine's.
+                host = host_ip_of(service) or "0.0.0.0"
             for port in service.spec.ports:
-                yield f"{guessed_scheme(port)}://{host_port(each.ip or each.hostname, port.port)}"
+                yield f"{guessed_scheme(port)}://{host_port(host, port.port)}"
     for service in services:
         name = f"{service.metadata.name}.{service.metadata.namespace}"
         for port in service.spec.ports:

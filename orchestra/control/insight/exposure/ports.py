@@ -108,6 +108,9 @@ def host_port_openings(owner: ObjectName, pods: Iterable[core.Pod], nodes: Nodes
             )
             for protocol, numbers in _by_protocol(ports).items():
                 reach = reaches.setdefault((address, protocol, tuple(numbers)), Reach(nodes))
+                if pod.spec.hostNetwork and not mirrored_hash(pod):
+                    # Its program chooses where it listens.
+                    reach.is_at_node_address &= pod.spec.nodeName in nodes.isolated
                 reach.add(nodes.select([pod.spec.nodeName]), exposure, default)
     for (address, protocol, port_numbers), reach in reaches.items():
         opening = pb.Opening(type=pb.Opening.PORT, address=address, protocol=protocol, ports=port_numbers)

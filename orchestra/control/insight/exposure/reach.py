@@ -9,6 +9,7 @@ from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.verdicts import Default, Exposure, Verdict, decide
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.network.sites import is_public
+from orchestra.objects.pods.network import HOST_NETWORK_LABEL
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 
@@ -38,6 +39,8 @@ class Nodes:
         self.policy = policy
         self.classes: dict[str, NodeClass] = {}
         self.names_by_address: dict[str, str] = {}
+        # The nodes of `orchestra up` whose hostNetwork pods have a network namespace of their own.
+        self.isolated = {node.metadata.name for node in nodes if HOST_NETWORK_LABEL in node.metadata.labels}
         for node in sorted(nodes, key=lambda each: each.metadata.name):
             addresses = [each.address for each in node.status.addresses if each.type.endswith("IP")]
             self.names_by_address |= dict.fromkeys(addresses, node.metadata.name)
@@ -76,7 +79,7 @@ class Reach:
     def __init__(self, nodes: Nodes, *, is_at_node_address: bool = True) -> None:
         self._nodes = nodes
         # Otherwise it is at all addresses of the machine, even in a local cluster.
-        self._is_at_node_address = is_at_node_address
+        self.is_at_node_address = is_at_node_address
         self._names: dict[Verdict, list[str]] = {verdict: [] for verdict in Verdict}
         self._on_internet: list[str] = []
         self._count = 0
@@ -92,7 +95,7 @@ class Reach:
         first = [name for name, _ in zip(names, range(NAMES_MAX), strict=False)]
         self._names[verdict] += first
         self._count += len(names)
-        self._is_local &= node.is_local and self._is_at_node_address
+        self._is_local &= node.is_local and self.is_at_node_address
         if node.place.is_public and verdict is not Verdict.PRIVATE:
             self._on_internet += first
 

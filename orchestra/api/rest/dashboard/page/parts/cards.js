@@ -123,7 +123,9 @@ export function claimMeter({ usedBytes = 0, sizeBytes = 0, availableBytes = 0 })
 /** @param {string} text */
 function address(text) {
   if (!/^https?:\/\//.test(text)) return li(null, text);
-  return li(null, a({ href: text, target: "_blank", rel: "noreferrer" }, text, icon("outside")));
+  // Browsers refuse the address that stands for all of a machine's.
+  const href = text.replace(/\/\/(0\.0\.0\.0|\[::\]):/, "//localhost:");
+  return li(null, a({ href, target: "_blank", rel: "noreferrer" }, text, icon("outside")));
 }
 
 /** @param {{ card: Card, traffic?: Traffic, isBare?: boolean }} props */
