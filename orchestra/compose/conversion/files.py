@@ -8,7 +8,6 @@ import posixpath
 import re
 import stat
 from collections.abc import Mapping, Sequence
-from pathlib import PurePath
 from typing import Final, Literal
 
 from orchestra.compose.conversion.container.content import READABLE, Content, CopiedFile
@@ -47,9 +46,10 @@ def _is_in_private_folder(files: Files, path: str, project_folder: str) -> bool:
 
     The project's folder and those above it do not count, since most home folders are private.
     """
-    project = PurePath(files.real_path(project_folder))
-    folders = (each for each in PurePath(files.real_path(path)).parents if not project.is_relative_to(each))
-    return any(not files.stat(str(folder)).is_public for folder in folders)
+    project = f"{files.real_path(project_folder)}/"
+    parts = files.real_path(path).split("/")
+    folders = ("/".join(parts[:length]) for length in range(2, len(parts)))
+    return any(not files.stat(each).is_public for each in folders if not project.startswith(f"{each}/"))
 
 
 def read_content(files: Files, path: str, project_folder: str) -> Content:
