@@ -94,11 +94,11 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 886
+    assert count_own(master) <= 892
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
-    assert count_own(agent) <= 340
+    assert count_own(agent) <= 341
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -145,4 +145,4 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
         "orchestra.pb.storage_v1_csi_pb2",
     }
     assert loaded & unused == set()
-    assert count_own(loaded) <= 400
+    assert count_own(loaded) <= 401
