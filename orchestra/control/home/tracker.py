@@ -14,6 +14,7 @@ from orchestra.control.home.nodes import NodeMap, allowed_nodes, chosen_nodes
 from orchestra.objects import kinds, volumes
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, NodePlace
 from orchestra.objects.exposure.policy import Policy, stored_policy
+from orchestra.objects.generic.exposed import WORKLOADS
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.names import AWAITS_HOME_LABEL
@@ -27,17 +28,7 @@ from orchestra.store.objects import ObjectStore
 # A manifest or a chart creates a workload before the Ingress that makes it private. So an application that is
 # neither public nor private gets no away node until it is this old.
 SETTLE_SECONDS: Final = 10
-_WORKLOADS: Final = {
-    (each.api_version, each.kind): each
-    for each in (
-        kinds.DEPLOYMENT,
-        kinds.REPLICA_SET,
-        kinds.REPLICATION_CONTROLLER,
-        kinds.STATEFUL_SET,
-        kinds.JOB,
-        kinds.CRON_JOB,
-    )
-}
+_WORKLOADS: Final = {key: kind for key, kind in WORKLOADS.items() if kind is not kinds.DAEMON_SET}
 # The controllers of the pods that are on every node, or belong to one.
 _NODE_BOUND: Final = ((kinds.DAEMON_SET.api_version, kinds.DAEMON_SET.kind), ("v1", kinds.NODE.kind))
 _OWNER_LEVELS: Final = 3

@@ -72,8 +72,10 @@ def engine_sockets() -> dict[str, int]:
 def _own_homes() -> Iterator[str]:
     if os.environ.get("HOME", "").startswith("/"):
         yield os.environ["HOME"]
-    sudo_uid = os.environ.get("SUDO_UID", "")
-    for uid in (user_ids.host_uid(), *([int(sudo_uid)] if sudo_uid.isdecimal() else ())):
+    uids = [user_ids.host_uid()]
+    if os.environ.get("SUDO_UID", "").isdecimal():
+        uids.append(int(os.environ["SUDO_UID"]))
+    for uid in uids:
         # A uid needs no account.
         with contextlib.suppress(KeyError):
             yield pwd.getpwuid(uid).pw_dir
