@@ -52,6 +52,7 @@ async def test_the_snapshot_has_the_ranges(master: Master, join: Join) -> None:
         service_cidrs=["10.96.0.0/16"],
         domain="cluster.local",
         load_balancer_pool="",
+        nodes_without_cidrs=["127.77.0.10"],
     )
     assert second.networks["n2"] == agent.NodeNetwork(
         name="n2", address="127.77.0.10", pod_cidrs=["10.244.1.0/24", "fd00:1:0:1::/64"], vxlan=True

@@ -104,14 +104,7 @@ def load_service(url: str) -> apprise.NotifyBase | Failure:
     )
     settings = {"cto": _SOCKET_SECONDS, "rto": _SOCKET_SECONDS, **settings}
     service = apprise.Apprise.instantiate(settings, asset=asset)
-    if service is None:
-        return malformed
-    if settings["schema"].startswith(_BASIC_SCHEMES):
-        # requests encodes a login as Latin-1. This makes it send UTF-8, as curl and browsers do.
-        service.user, service.password = (
-            each and each.encode().decode("latin-1") for each in (service.user, service.password)
-        )
-    return service
+    return malformed if service is None else service
 
 
 def _send(url: str, message: Message | None) -> Failure | None:
@@ -120,6 +113,11 @@ def _send(url: str, message: Message | None) -> Failure | None:
         return service
     if message is None:
         return None
+    if service.url().startswith(_BASIC_SCHEMES):
+        # requests encodes a login as Latin-1. This makes it send UTF-8, as curl and browsers do.
+        service.user, service.password = (
+            each and each.encode().decode("latin-1") for each in (service.user, service.password)
+        )
     listener = _FailureListener(logging.WARNING)
     logging.getLogger("apprise").addHandler(listener)
     # A service without titles gets the title, with some markup, as a part of the body.
