@@ -1,13 +1,15 @@
 """Turns the route table's updates into those for the away nodes, and warns of the keys that they lack."""
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.edge.away_routes import SharedKey, away_table, gateway_routes
 from orchestra.control.edge.tls_secrets import CheckedCertificate, check_tls_secret
-from orchestra.control.home.applications import Route
 from orchestra.control.home.tracker import Home
+from orchestra.control.scheduling.advice.formatting import as_sentence
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.generic.exposed import Route
 from orchestra.objects.kinds import INGRESS, NODE, ApiObject
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.network.https import PLACEHOLDER_HOST
@@ -70,6 +72,11 @@ class AwayFeed:
         self._shared_keys[node] = reduced.shared_keys
         return updates
 
+    def findings(self) -> Iterator[Finding]:
+        for node, keys in sorted(self._shared_keys.items()):
+            if self.is_restricted(node):
+                yield from (_finding(node, shared) for shared in sorted(keys))
+
     def gateway_routes(self, table: Updates, namespace: str) -> Iterable[Route]:
         return gateway_routes((each.host for each in self._decoded(table).values()), namespace)
 
@@ -86,14 +93,21 @@ class AwayFeed:
     def _warn(self, node: str, shared: SharedKey) -> None:
         kind, namespace, name = shared.source.split("/", 2)
         ingress = self._informers.find(INGRESS, namespace, name) if kind == INGRESS.kind else None
-        message = (
-            f"The public node {node} serves {shared.public_name} with a self-signed certificate, because the "
-            f"private name {shared.private_name} has the same key. Give one of them its own certificate, or "
-            f"run `orchestra label node {node} {HOME_LABEL}=true`"
-        )
+        message = as_sentence(str(_finding(node, shared)))
         subjects: list[ApiObject | None] = [ingress, self._informers.find(NODE, "", node)]
         for about in filter(None, subjects):
             self._recorder.record(about, "Warning", "KeyStaysAtHome", message)
+
+
+def _finding(node: str, shared: SharedKey) -> Finding:
+    return Finding(
+        f"the public node {node} serves {shared.public_name} with a self-signed certificate, because the "
+        f"private name {shared.private_name} has the same key",
+        f"give one of them its own certificate, or run `orchestra label node {node} {HOME_LABEL}=true`",
+        is_fatal=False,
+        id=f"exposure/shared-key/{node}/{shared.public_name}",
+        is_outage=True,
+    )
 
 
 def _decode(update: bytes) -> routes.Piece:

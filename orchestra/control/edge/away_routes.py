@@ -10,13 +10,13 @@ from typing import Final, NamedTuple
 from google.protobuf.message import Message
 
 from orchestra.control.edge.route_table import parent_wildcard
-from orchestra.control.home.applications import Route
 from orchestra.control.home.nodes import is_private_at
 from orchestra.objects.browser_sign_in.tickets import away_key
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import NodePlace
 from orchestra.objects.exposure.policy import Policy
 from orchestra.objects.exposure.verdicts import Exposure
+from orchestra.objects.generic.exposed import Route
 from orchestra.pb import routes_v1_pb2 as routes
 
 # The fields, at any depth of a rule, that have credentials or texts in which users put them.

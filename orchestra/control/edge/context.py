@@ -90,7 +90,7 @@ class Edge(Actor):
         self._sent_certificates: dict[Hashable, bytes] = {}
         self._sent_hosts_and_fronts: dict[Hashable, bytes] = {}
         self._home = home
-        self._away = AwayFeed(context, home)
+        self.away = AwayFeed(context, home)
         # The table that each restricted node has been sent, in place of the whole one.
         self._sent_away: dict[str, dict[Hashable, bytes]] = {}
         self.table = RouteTable(self._table_changed, self.rejections_changed)
@@ -112,7 +112,7 @@ class Edge(Actor):
             self._snapshot_for(node) if node in self.proxies.selected_nodes else {}
         )
         home.on_nodes_change.append(self._update_away_nodes)
-        home.gateway_routes = lambda namespace: self._away.gateway_routes(self._snapshot(), namespace)
+        home.gateway_routes = lambda namespace: self.away.gateway_routes(self._snapshot(), namespace)
 
     async def wait_flushed(self) -> None:
         """Waits until all changes of the table have been queued in the outboxes of the nodes."""
@@ -163,14 +163,14 @@ class Edge(Actor):
 
     def _snapshot_for(self, node: str) -> dict[Hashable, bytes]:
         """Like `_snapshot`, but only with what a node may have. The caller must send it."""
-        if not self._away.is_restricted(node):
+        if not self.away.is_restricted(node):
             self._sent_away.pop(node, None)
             return self._snapshot()
-        self._sent_away[node] = self._away.updates_for(node, self._snapshot())
+        self._sent_away[node] = self.away.updates_for(node, self._snapshot())
         return self._sent_away[node]
 
     def _gets_own_table(self, node: str) -> bool:
-        return node in self._sent_away or self._away.is_restricted(node)
+        return node in self._sent_away or self.away.is_restricted(node)
 
     def _update_away_nodes(self) -> None:
         """Sends the changes to the nodes that are restricted, or have been until now."""

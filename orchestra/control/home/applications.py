@@ -4,7 +4,7 @@ An *application* is the last controller in a pod's chain of owners, such as a De
 object, or else the pod itself. Only its name identifies it, so that it is the same after being created again.
 """
 
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -12,16 +12,20 @@ from orchestra.control.home.nodes import is_private_at
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import NodePlace
 from orchestra.objects.exposure.policy import Policy
-from orchestra.objects.exposure.verdicts import EXPOSURE, PUBLIC, Default, Exposure, ObjectExposure
+from orchestra.objects.exposure.verdicts import EXPOSURE, PUBLIC, Default, ObjectExposure
+from orchestra.objects.generic.exposed import Route
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.objects.network.sites import is_public
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.references import SECRET, config_references
-from orchestra.pb import core, meta, networking
+from orchestra.objects.volumes import claim_names
+from orchestra.pb import core, meta
 
 # Unrelated applications share this namespace.
 _SHARED_NAMESPACE: Final = "default"
+# A hook has its release's values, and may have to finish before the release's Ingress is created.
+_HELM_HOOK: Final = "helm.sh/hook"
 
 
 class Standing(Enum):
@@ -35,10 +39,16 @@ class Standing(Enum):
     PRIVATE = "its application is private"
     SHARES_SECRET = "it uses a Secret of an application that stays there"
     NEIGHBOR = "it may serve an application that stays there"
+    OPENS_PORT = "its port on the node would be public there"
+    HAS_MUCH_TO_LOSE = "it is not public, and may have secrets or data"
 
     @property
     def stays_at_home(self) -> bool:
         return self not in (Standing.PUBLIC, Standing.UNDECIDED)
+
+    @property
+    def is_known_as_private(self) -> bool:
+        return self in (Standing.RAN_AT_HOME, Standing.PRIVATE, Standing.SHARES_SECRET, Standing.NEIGHBOR)
 
     @property
     def rejection_reason(self) -> str:
@@ -69,38 +79,24 @@ class Member(NamedTuple):
     secrets: frozenset[str]
     # The owner's choice of exposure, or "".
     choice: str
+    has_host_ports: bool
+    # Whether it would take something to an away node that cannot be taken back when it becomes private.
+    has_much_to_lose: bool
 
 
 def member_of(pod: core.Pod, top: meta.ObjectMeta) -> Member:
     """`top` belongs to the last known object in the pod's chain of controllers, which may be the pod."""
+    secrets = frozenset(name for kind, name in config_references(pod) if kind == SECRET)
+    has_account = pod.spec.serviceAccountName not in ("", "default")
     return Member(
         next((each.name for each in top.ownerReferences if each.controller), top.name),
         top.creationTimestamp.seconds,
         dict(pod.metadata.labels),
-        frozenset(name for kind, name in config_references(pod) if kind == SECRET),
+        secrets,
         pod.metadata.annotations.get(EXPOSURE) or top.annotations.get(EXPOSURE, ""),
+        any(defaults.host_ports(pod.spec)),
+        bool(secrets or claim_names(pod)) or has_account or _HELM_HOOK in top.annotations,
     )
-
-
-class Route(NamedTuple):
-    """A host name that leads to a Service."""
-
-    service: str
-    host: str
-    exposure: Exposure
-    # The Secrets with the host's TLS key.
-    secrets: tuple[str, ...] = ()
-
-
-def routes_of(ingress: networking.Ingress) -> Iterator[Route]:
-    """Yields the routes of an Ingress of any class."""
-    exposure = ObjectExposure(ingress.metadata.annotations)
-    backends = [("", ingress.spec.defaultBackend)] if ingress.spec.HasField("defaultBackend") else []
-    for rule in ingress.spec.rules:
-        backends += ((rule.host, path.backend) for path in rule.ingressRuleValue.http.paths)
-    for host, backend in backends:
-        secrets = tuple(tls.secretName for tls in ingress.spec.tls if host in tls.hosts)
-        yield Route(backend.service.name, host, exposure.of(host or defaults.ANY_HOST), secrets)
 
 
 class Applications:
@@ -153,12 +149,16 @@ class Applications:
             return standing
         if not self._secrets.isdisjoint(member.secrets):
             return Standing.SHARES_SECRET
+        if Standing.OPENS_PORT in exposures or (member.has_host_ports and not member.choice):
+            return Standing.OPENS_PORT
         if member.choice or Standing.PUBLIC in exposures:
             return Standing.PUBLIC
         # Nothing shows which application uses a database. So a namespace counts as one application, and in
         # the shared namespace, any pod behind a Service may be part of any.
         is_related = bool(exposures) or not self._is_shared
-        return Standing.NEIGHBOR if self._at_home and is_related else Standing.UNDECIDED
+        if self._at_home and is_related:
+            return Standing.NEIGHBOR
+        return Standing.HAS_MUCH_TO_LOSE if member.has_much_to_lose else Standing.UNDECIDED
 
     def _own_reason(self, member: Member, exposures: set[Standing]) -> Standing | None:
         if member.created < self._joined or member.application in self._former:
@@ -183,9 +183,9 @@ def _of_ports(service: core.Service, place: NodePlace, policy: Policy | None) ->
     if publishes_ports(service):
         address = host_ip_of(service)
         is_local = address not in ("", "0.0.0.0", "::") and not is_public(address)
-        # Such a port is public only where its pod runs, so it must not draw the pod to an away node.
+        # Such a port is public only where its pod runs, and the scheduler must not be the one to open it.
         is_private = is_local or is_private_at(place, exposure, Default.IN_SCOPE, policy)
-        return Standing.PRIVATE if is_private else Standing.UNDECIDED
+        return Standing.PRIVATE if is_private else Standing.OPENS_PORT
     found = [defaults.of_address(each, place) for each in service.spec.externalIPs]
     if service.spec.type in ("NodePort", "LoadBalancer"):
         found.append(defaults.of_node_port(service, place))

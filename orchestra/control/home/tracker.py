@@ -9,20 +9,22 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import NotFound
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.home import records
-from orchestra.control.home.applications import Applications, Member, Route, Standing, member_of, routes_of
+from orchestra.control.home.applications import Applications, Member, Standing, member_of
 from orchestra.control.home.nodes import NodeMap, allowed_nodes, chosen_nodes
 from orchestra.objects import kinds, volumes
+from orchestra.objects.copying import copy_of
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, NodePlace
 from orchestra.objects.exposure.policy import Policy, stored_policy
-from orchestra.objects.generic.exposed import WORKLOADS
+from orchestra.objects.generic.exposed import WORKLOADS, Route, routes_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.names import AWAITS_HOME_LABEL
 from orchestra.objects.network.ranges import KUBERNETES
+from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes.matching import is_reachable
-from orchestra.pb import core, meta
+from orchestra.pb import core
 from orchestra.store.change_detection import METADATA, NO_PART, SPEC
-from orchestra.store.informer import Informer, Informers, latest
+from orchestra.store.informer import BY_NODE, Informer, Informers, latest
 from orchestra.store.objects import ObjectStore
 
 # A manifest or a chart creates a workload before the Ingress that makes it private. So an application that is
@@ -127,6 +129,24 @@ class Home:
             for pod in pods
         )
 
+    def misplaced_pods(self) -> Iterator[core.Pod]:
+        """Yields the pods on away nodes that have become private since they were placed."""
+        nodes = self._nodes_by_name() if self.away else {}
+        for pod in (each for name in self.away for each in self._pods.by_index(BY_NODE, name)):
+            node = pod.spec.nodeName
+            is_ending = pod.status.phase in FINISHED or pod.metadata.HasField("deletionTimestamp")
+            if is_ending or _is_node_bound(pod):
+                continue
+            if not self.standing(pod).is_known_as_private or node in self._nodes_with_data(pod, nodes):
+                continue
+            # Binding has set the pod's own `nodeName`, so only that of its template shows a choice.
+            wishes = copy_of(pod).spec
+            top = self._top_controller(pod)
+            template = None if isinstance(top, core.Pod) else template_of(top)
+            wishes.nodeName = "" if template is None else template.spec.nodeName
+            if node not in chosen_nodes(wishes, nodes, self.away):
+                yield pod
+
     def routes_changed(self) -> None:
         """Call it when `gateway_routes` may return something else."""
         if self.away:
@@ -142,7 +162,7 @@ class Home:
             return Standing.PUBLIC
         if not self.records.loaded.is_set():
             return Standing.TOO_NEW
-        member = member_of(pod, self._top_controller(pod.metadata))
+        member = member_of(pod, self._top_controller(pod).metadata)
         standing = self._applications_in(pod.metadata.namespace).standing(member)
         if standing.stays_at_home:
             return standing
@@ -151,17 +171,17 @@ class Home:
         is_new = standing is Standing.UNDECIDED and age_seconds < SETTLE_SECONDS
         return Standing.TOO_NEW if is_new or not self.has_all_routes() else standing
 
-    def _top_controller(self, metadata: meta.ObjectMeta) -> meta.ObjectMeta:
+    def _top_controller(self, obj: ApiObject) -> ApiObject:
         for _ in range(_OWNER_LEVELS):
-            reference = next((each for each in metadata.ownerReferences if each.controller), None)
+            reference = next((each for each in obj.metadata.ownerReferences if each.controller), None)
             kind = None if reference is None else _WORKLOADS.get((reference.apiVersion, reference.kind))
             if reference is None or kind is None:
                 break
-            owner = self._informers.find(kind, metadata.namespace, reference.name)
+            owner = self._informers.find(kind, obj.metadata.namespace, reference.name)
             if owner is None:
                 break
-            metadata = owner.metadata
-        return metadata
+            obj = owner
+        return obj
 
     def _nodes_with_data(self, pod: core.Pod, nodes: Mapping[str, core.Node]) -> set[str]:
         """Returns the nodes that reach a volume of the pod which no node at home reaches."""
@@ -291,6 +311,10 @@ def _root_namespace(obj: ApiObject) -> list[str]:
         ):
             return []
     return [obj.metadata.namespace]
+
+
+def _is_node_bound(pod: core.Pod) -> bool:
+    return any((each.apiVersion, each.kind) in _NODE_BOUND for each in pod.metadata.ownerReferences)
 
 
 def _member(root: ApiObject) -> Member:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.control.insight.exposure.findings import (
     inherited_findings,
+    misplaced_findings,
     old_agent_findings,
     old_project_findings,
 )
@@ -95,6 +96,10 @@ class PolledState:
         found = list(old_agent_findings(informers.of(NODE).list()))
         workload_kinds = DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB
         found += old_project_findings(each for kind in workload_kinds for each in informers.of(kind).list())
+        if self._sources.home is not None:
+            found += misplaced_findings(self._sources.home.misplaced_pods())
+        if (edge := self._sources.edge()) is not None:
+            found += edge.away.findings()
         policy = stored_policy(informers.of(SERVICE_CIDR).get("", KUBERNETES))
         if policy is not None and policy.inherited_sites:
             await import_in_thread("orchestra.control.insight.exposure.listing")

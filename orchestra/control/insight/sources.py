@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
+from orchestra.control.home.tracker import Home
 from orchestra.objects.findings.finding import Finding
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.ledger_v1_pb2 import Report
@@ -37,3 +38,4 @@ class InsightSources:
     selections: PodSelectorIndex
     # Returns None until the edge starts: when the cluster first has an Ingress or the Gateway CRDs.
     edge: "Callable[[], Edge | None]"
+    home: Home | None = None

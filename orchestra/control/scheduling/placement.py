@@ -81,8 +81,10 @@ class Placer:
         view.release(uid)
         cache.reserved.pop(uid, None)
         needs = self._claims.needs(pod)
+        constrained = shape
         if (confinement := self._home.confinement(pod)) is not None:
             if confinement.standing.stays_at_home:
+                constrained = replace(shape, home_nodes=confinement.nodes)
                 needs.nodes.append((confinement.nodes, confinement.standing.rejection_reason))
             elif not needs.selected_node:
                 needs.avoided |= view.nodes.keys() - confinement.nodes
@@ -90,10 +92,12 @@ class Placer:
         preemption = None
         rejected_shape = None
         devices = None
-        constrained = shape
         if needs.nodes or policy:
             constrained = replace(
-                shape, claim_constraints=tuple(needs.nodes), claim_scores=tuple(needs.scores), policy=policy
+                constrained,
+                claim_constraints=tuple(needs.nodes),
+                claim_scores=tuple(needs.scores),
+                policy=policy,
             )
         if device_claims is not None and not needs.obstacle:
             with view.node_index.work_budget.limited(WORK_BUDGET_UNITS):

@@ -149,7 +149,8 @@ class MasterServices:
         await self._history.loaded.wait()
         server = self._parts.server
         members = self._backend.members
-        sources = InsightSources(plane.hub, plane.controllers.context.selections, lambda: plane.edge.actor)
+        context = plane.controllers.context
+        sources = InsightSources(plane.hub, context.selections, lambda: plane.edge.actor, context.home)
         masters = MastersInfo(
             own_name=self._settings.name,
             members=lambda: () if members is None else members.list_members().members,

@@ -26,6 +26,8 @@ class Audience(NamedTuple):
     policy: Policy
     # The scope of new keys.
     scope: str
+    # The sites of the private nodes.
+    home_sites: frozenset[str] = frozenset()
 
     def nodes_for(self, default: Default) -> list[str]:
         return [name for name, node in self.nodes.items() if self.is_public(default, node)]
@@ -80,9 +82,8 @@ def _about_pod_ports(numbers: list[int], audience: Audience) -> str:
     ports = f"the port {_some(list(dict.fromkeys(numbers)))}"
     if audience.nodes[nodes[0]].is_alone:
         return f"{_IS_PUBLIC} {ports} at the node {nodes[0]}"
-    return (
-        f"is public whenever its pod runs on the node {_some(nodes, 'or')}: the internet then reaches {ports}"
-    )
+    condition = "if you choose to run its pod" if audience.home_sites else "whenever its pod runs"
+    return f"is public {condition} on the node {_some(nodes, 'or')}: the internet then reaches {ports}"
 
 
 def _some(items: list[str] | list[int], conjunction: str = "and") -> str:

@@ -1,10 +1,12 @@
 """The kinds of objects that have an exposure, and the keys of each object (see `exposure/scopes.py`)."""
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from orchestra.objects import kinds
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.exposure import defaults
+from orchestra.objects.exposure.verdicts import Exposure, ObjectExposure
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
@@ -68,3 +70,24 @@ def has_unknown_ports(obj: ApiObject) -> bool:
     if isinstance(obj, core.Service) or has_hosts(obj):
         return False
     return pod_spec(obj).hostNetwork and not keys_of(obj)
+
+
+class Route(NamedTuple):
+    """A host name that leads to a Service."""
+
+    service: str
+    host: str
+    exposure: Exposure
+    # The Secrets with the host's TLS key.
+    secrets: tuple[str, ...] = ()
+
+
+def routes_of(ingress: networking.Ingress) -> Iterator[Route]:
+    """Yields the routes of an Ingress of any class."""
+    exposure = ObjectExposure(ingress.metadata.annotations)
+    backends = [("", ingress.spec.defaultBackend)] if ingress.spec.HasField("defaultBackend") else []
+    for rule in ingress.spec.rules:
+        backends += ((rule.host, path.backend) for path in rule.ingressRuleValue.http.paths)
+    for host, backend in backends:
+        secrets = tuple(tls.secretName for tls in ingress.spec.tls if host in tls.hosts)
+        yield Route(backend.service.name, host, exposure.of(host or defaults.ANY_HOST), secrets)

@@ -41,6 +41,18 @@ def _name_of(opening: pb.Opening) -> str:
     return f"port {opening.ports[0]} ({owner})" if opening.type == pb.Opening.PORT else owner
 
 
+def misplaced_findings(pods: Iterable[core.Pod]) -> Iterator[Finding]:
+    """Yields a warning about the pods on public nodes that would now be kept at home."""
+    names = sorted(f"{pod.metadata.namespace}/{pod.metadata.name} on {pod.spec.nodeName}" for pod in pods)
+    if names:
+        yield Finding(
+            f"pods that belong at home run on a public node, with their Secrets: {abbreviate_names(names)}",
+            "replace them with `orchestra rollout restart`, or name the node in their nodeSelector",
+            is_fatal=False,
+            id="exposure/misplaced-pods",
+        )
+
+
 def old_agent_findings(nodes: Iterable[core.Node]) -> Iterator[Finding]:
     """Yields a warning about the public nodes whose agents keep nothing private."""
     public_nodes = sorted(

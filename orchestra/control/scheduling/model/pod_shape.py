@@ -103,6 +103,8 @@ class PodShape:
     # The constraints from the pod's PersistentVolumeClaims and ResourceClaims, and from `control/home`,
     # each as (names of the allowed nodes, rejection reason for all other nodes). The caller fills it in.
     claim_constraints: tuple[tuple[frozenset[str], str], ...] = ()
+    # If the pod stays at home, the nodes that it may use. Only these form domains for its topology spread.
+    home_nodes: frozenset[str] | None = None
     # How well the nodes suit these claims, each as (score's name, node, score). The caller fills it in too.
     claim_scores: tuple[tuple[ClaimScore, str, int], ...] = ()
     # The `requests` that a DeviceClass provides on a node that has none of them. The caller fills it in too.

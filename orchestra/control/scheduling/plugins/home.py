@@ -15,5 +15,6 @@ def kept_at_home(
     """Returns the shape with the constraint of a standing that keeps the pod at home, if it has one."""
     if standing is None:
         return shape
-    constraint = allowed_nodes(pod.spec, nodes, away_nodes(nodes.values())), standing.rejection_reason
-    return replace(shape, claim_constraints=(*shape.claim_constraints, constraint))
+    allowed = allowed_nodes(pod.spec, nodes, away_nodes(nodes.values()))
+    constraint = allowed, standing.rejection_reason
+    return replace(shape, claim_constraints=(*shape.claim_constraints, constraint), home_nodes=allowed)

@@ -47,6 +47,8 @@ def spread_counters(
     spreads = [each for each in shape.rules.spreads if each.is_required == is_required]
     nodes = view.node_index
     labelled = view.node_index.all
+    if spreads and shape.home_nodes is not None:
+        labelled = union(nodes.by_name[name].bit for name in shape.home_nodes if name in nodes.by_name)
     found = []
     for spread in spreads:
         labelled &= nodes.with_label(spread.key)

@@ -8,12 +8,15 @@ from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes, 
 from orchestra.control.home import records
 from orchestra.control.home.applications import Standing
 from orchestra.control.home.nodes import away_nodes
+from orchestra.control.insight.polls import PolledState
+from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
 from orchestra.objects.exposure.verdicts import EXPOSURE
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE, STATEFUL_SET
 from orchestra.objects.names import AWAITS_HOME_LABEL, HOME_LABEL, is_restricted_node_label
+from orchestra.objects.network.published_ports import HOST_PORTS_CLASS
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.conformance.place import message
@@ -28,6 +31,14 @@ KINDS = ["Deployment", "StatefulSet", "Job", "CronJob", "Pod"]
 async def only_a_vm_is_free(home, public_address="own"):
     await home.join("vm", public_address)
     await home.cordon("pi")
+
+
+def tracker_of(home):
+    return home.leader.runner.control_plane.controllers.context.home
+
+
+def choose(exposure):
+    return lambda obj: obj.metadata.annotations.update({EXPOSURE: exposure}) or True
 
 
 def affinity(requirement, kind="required"):
@@ -131,6 +142,69 @@ async def test_a_manifest_s_later_ingress_counts(home):
     assert await home.places("db", 0) == {Standing.NEIGHBOR.value}
     assert await home.places("dump", 0) == {Standing.SHARES_SECRET.value}
     assert await home.places("blog", 0) == await home.places("worker", 0) == {"vm"}
+
+
+@pytest.mark.parametrize(
+    ("container", "spec", "annotations"),
+    [
+        (SECRET % "key", "", {}),
+        ("", "serviceAccountName: migrator", {}),
+        ("", "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]", {}),
+        ("", "", {"helm.sh/hook": "pre-install"}),
+    ],
+)
+async def test_what_may_yet_become_private_takes_nothing_to_the_vm(home, container, spec, annotations):
+    await only_a_vm_is_free(home)
+    job = workload("migrate", "Job", container, spec)
+    job.metadata.annotations.update(annotations)
+    await home.create(core.ServiceAccount(metadata={"namespace": "default", "name": "migrator"}), job)
+    await asyncio.sleep(60)
+    (pod,) = await home.pods("migrate")
+    assert not pod.spec.nodeName
+    assert tracker_of(home).standing(pod) is Standing.HAS_MUCH_TO_LOSE
+
+
+async def test_only_the_owner_moves_a_port_of_a_node_to_the_vm(home):
+    await only_a_vm_is_free(home)
+    published = service_of("shop", type="LoadBalancer", loadBalancerClass=HOST_PORTS_CLASS)
+    published.metadata.name = "shop-ports"
+    await home.create(published, service_of("shop"), ingress("shop", "shop.example.org/ shop:80"))
+    port = "ports: [{containerPort: 80, hostPort: 81}]"
+    await home.create(workload("shop"), workload("game", "Pod", port))
+    assert await home.places("shop") == await home.places("game") == {Standing.OPENS_PORT.value}
+    for kind, name in ((SERVICE, "shop-ports"), (POD, "game")):
+        await home.objects.mutate(kind, "default", name, choose("public"))
+    assert await home.places("shop") == await home.places("game") == {"vm"}
+
+
+async def test_the_vm_is_no_empty_domain_for_pods_that_stay_at_home(home):
+    spread = "maxSkew: 1, topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: old}}"
+    spec = f"topologySpreadConstraints: [{{{spread}, whenUnsatisfiable: DoNotSchedule}}]"
+    await home.create(workload("old", spec=spec))
+    await home.join("vm")
+    for pod in await home.pods("old"):
+        await home.delete(pod)
+    assert await home.places("old") == {"pi"}
+
+
+async def test_status_names_the_pods_on_the_vm_that_have_become_private(home):
+    await only_a_vm_is_free(home)
+    specs = {"vault": "", "named": "nodeName: vm", "pinned": "nodeSelector: {kubernetes.io/hostname: vm}"}
+    await home.create(workload("logs", "DaemonSet"))
+    await home.create(*(workload(name, "StatefulSet", spec=spec) for name, spec in specs.items()))
+    assert await home.places("vault") == {"vm"}
+    plane = home.leader.runner.control_plane
+    sources = InsightSources(plane.hub, plane.controllers.context.selections, lambda: None, tracker_of(home))
+    polled = PolledState(sources, MastersInfo("m1"))
+    await polled.poll_exposure()
+    assert not polled.exposure_findings
+
+    for name in specs:
+        await home.objects.mutate(STATEFUL_SET, "default", name, choose("private"))
+    await asyncio.sleep(1)
+    await polled.poll_exposure()
+    (finding,) = polled.exposure_findings
+    assert finding.problem.endswith("with their Secrets: default/vault-0 on vm")
 
 
 async def test_private_ports_and_workloads_keep_their_namespace_at_home(home):
@@ -255,7 +329,7 @@ async def test_copies_of_a_volume_go_to_the_vm_only_for_public_or_pinned_pods(ho
     await home.join("vm", role="edge")
     await home.create(service_of("blog", type="NodePort"), workload("blog", "Pod"), workload("new", "Pod"))
     await asyncio.sleep(15)
-    refuses = home.leader.runner.control_plane.controllers.context.home.refuses_copy
+    refuses = tracker_of(home).refuses_copy
     names = ("old", "new", "scaled-to-zero", "blog", "pinned")
     assert [name for name in names if refuses(await home.pods(name), "pi", "vm")] == list(names[:3])
     assert not refuses(await home.pods("old"), "vm", "pi")

@@ -5,11 +5,20 @@ from typing import Any, Final
 
 from orchestra.objects import kinds
 from orchestra.objects.exposure import notices
+from orchestra.objects.exposure.defaults import of_host
 from orchestra.objects.exposure.memory import OTHER_KEYS, Memory, remembered_scope
 from orchestra.objects.exposure.nodes import NodePlace, place_of
 from orchestra.objects.exposure.policy import Policy, stored_policy
-from orchestra.objects.exposure.scopes import LONE, SCOPE_ANNOTATION, UNRECORDED, ScopeRecord, resolved
-from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC
+from orchestra.objects.exposure.scopes import (
+    LONE,
+    SCOPE_ANNOTATION,
+    UNRECORDED,
+    ScopeRecord,
+    narrower,
+    resolved,
+    sites_scope,
+)
+from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE, PUBLIC, Verdict, decide
 from orchestra.objects.generic.exposed import (
     WORKLOADS,
     can_expose,
@@ -17,6 +26,7 @@ from orchestra.objects.generic.exposed import (
     has_unknown_ports,
     keys_of,
     pod_spec,
+    routes_of,
     workload_owner,
 )
 from orchestra.objects.generic.templates import template_of
@@ -103,11 +113,36 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         is_named_route = has_hosts(request.obj) and _is_remembered(request)
         others = await self._memories.of_namespace(request.namespace) if new_keys and is_named_route else ()
         limits = {key: remembered_scope(key, memory, others) if key in new_keys else LONE for key in keys}
+        if isinstance(request.obj, core.Service) and new_keys:
+            limit = await self._limit_of_ports(request, old_keys, audience)
+            limits = {key: narrower(each, limit) for key, each in limits.items()}
         record = stored.updated(old_keys, keys, audience.scope).narrowed(limits, default_scope)
         if has_claim:
             claim = _record_of(metadata)
             record = record.narrowed({key: claim.scope_of(key) for key in keys}, default_scope)
         return record
+
+    async def _limit_of_ports(
+        self, request: Request[ApiObject], old_keys: set[str], audience: notices.Audience
+    ) -> str:
+        """Returns the widest scope for a Service's new ports, which must not publish what was at home."""
+        old = request.old
+        if old is not None and old_keys:
+            return resolved(_record_of(old.metadata).first, audience.policy.default_scope)
+        if not (audience.nodes and audience.home_sites):
+            return LONE
+        places = audience.nodes.values()
+        joined_seconds = min(place.joined_seconds for place in places)
+        if old is not None and old.metadata.creationTimestamp.seconds < joined_seconds:
+            return sites_scope(audience.home_sites)
+        verdicts = (
+            decide(route.exposure, of_host(route.host), place, audience.policy)
+            for ingress in await self._lookups.list_uncached(kinds.INGRESS, request.namespace)
+            for route in routes_of(ingress)
+            if route.service == request.name
+            for place in places
+        )
+        return sites_scope(audience.home_sites) if Verdict.PRIVATE in verdicts else LONE
 
     async def admit(self, request: Request[ApiObject]) -> None:
         if _is_remembered(request):
@@ -169,8 +204,10 @@ class ExposureScopes(LookupPlugin[ApiObject]):
         policy = await self._policy(request)
         if policy is None:
             return None
-        public = {name: node for name, node in self._nodes.latest.items() if node.is_public}
-        return notices.Audience(public, policy, policy.scope_to_record(self._nodes.latest.values()))
+        nodes = self._nodes.latest
+        public = {name: node for name, node in nodes.items() if node.is_public}
+        home_sites = frozenset(site for node in nodes.values() if not node.is_public for site in node.sites)
+        return notices.Audience(public, policy, policy.scope_to_record(nodes.values()), home_sites)
 
     async def _top_workload(self, request: Request[ApiObject]) -> meta.ObjectMeta | None:
         """Returns the metadata of the last workload in a pod's chain of controllers."""

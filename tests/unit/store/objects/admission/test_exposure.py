@@ -85,6 +85,23 @@ async def test_a_node_port_is_public_only_if_it_is_created_beside_a_public_node(
     assert await written(home.update, service("new")) == (None, [])
 
 
+@pytest.mark.parametrize("first_type", ["ClusterIP", "LoadBalancer"])
+async def test_another_type_does_not_publish_a_service_of_the_home(home, clock, first_type):
+    await home.create(service("old", first_type))
+    clock.advance(2)
+    await join_vm(home)
+    assert await written(home.update, service("old", "NodePort")) == ("sites:default", [])
+
+
+@pytest.mark.parametrize(("host", "scope"), [("vault.home.arpa", "sites:default"), ("blog.org", "public")])
+async def test_a_node_port_does_not_publish_what_has_a_private_name(home, host, scope):
+    await join_vm(home)
+    await home.create(service("web"))
+    await home.create(ingress("web", f"{host}/ web"))
+    await home.create(ingress("other", "other.home.arpa/ other"))
+    assert (await written(home.update, service("web", "NodePort")))[0] == scope
+
+
 async def test_a_client_can_neither_widen_nor_remove_a_scope(home):
     forged = service("old", "NodePort")
     forged.metadata.annotations[SCOPE_ANNOTATION] = "lone"
@@ -141,7 +158,7 @@ async def test_a_pod_has_the_scope_and_the_choice_of_its_workload(home, chain):
 async def test_a_choice_is_checked_and_needs_no_warning(home):
     await join_vm(home)
     _, [said] = await written(home.create, with_host_port(kinds.POD, "bare"))
-    assert "whenever its pod runs on the node vm: the internet then reaches the port 81" in said
+    assert "if you choose to run its pod on the node vm: the internet then reaches the port 81" in said
     chosen = service("web", "NodePort")
     chosen.metadata.annotations[EXPOSURE] = "Private"
     with pytest.raises(Forbidden, match='must be "public" or "private"'):
