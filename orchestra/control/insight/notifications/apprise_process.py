@@ -113,7 +113,7 @@ def _send(url: str, message: Message | None) -> Failure | None:
         return service
     if message is None:
         return None
-    if service.url().startswith(_BASIC_SCHEMES):
+    if service.url().startswith(_BASIC_SCHEMES):  # type: ignore[no-untyped-call]
         # requests encodes a login as Latin-1. This makes it send UTF-8, as curl and browsers do.
         service.user, service.password = (
             each and each.encode().decode("latin-1") for each in (service.user, service.password)
