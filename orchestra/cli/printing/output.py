@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TextIO
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.names import object_name
 from orchestra.cli.standard_output import ByteWriter, make_private, write_text
-from orchestra.objects.kinds import SECRET, ApiObject, kind_of
+from orchestra.objects.kinds import SECRET, ApiObject
 
 _ALL_FORMATS = (
     "custom-columns",
@@ -48,7 +48,7 @@ class OutputFormat(NamedTuple):
     def write(self, out: TextIO, objects: Sequence[ApiObject], *, as_list: bool) -> None:
         """Prints the objects. A Go template may produce bytes that are not UTF-8, such as a Secret's."""
         text = self.text(objects, as_list=as_list)
-        if self.name != "name" and any(kind_of(each) is SECRET for each in objects):
+        if self.name != "name" and any(isinstance(each, SECRET.message) for each in objects):
             make_private(out)
         if self.name == "go-template":
             ByteWriter(out).write(text.encode(errors="surrogateescape"))
