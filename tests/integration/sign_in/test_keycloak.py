@@ -164,6 +164,7 @@ async def test_a_revoked_user_is_refused_everywhere_until_she_is_admitted(site, 
     revoked_login = laptop.login_file.read_text()
 
     await site.run("user revoke leaver@example.com")
+    await expect_text(page, "Sign in with 127.0.0.1")
     assert "revoked" in (await laptop.orchestra("get secrets")).err
     laptop.let_token_expire()
     assert "revoked" in (await laptop.orchestra("get secrets")).err
