@@ -40,7 +40,7 @@ def footnotes(listing: pb.ExposureResponse) -> Iterator[str]:
     yield f"Private networks are the cluster, its LANs, its VPN{trusted}. Firewalls may close more."
     yield "SIGN-IN is what Orchestra asks for. An application may have a sign-in of its own."
     if any(each.reach == pb.Opening.FORWARDED for each in listing.openings):
-        yield "Port forwarding: the internet reaches it if a router or a cloud's NAT passes that port on."
+        yield "Port forwarding: strangers reach it if a router or a cloud's NAT passes that port on."
     yield from listing.notes
     if any(each.inherited_at for each in listing.openings):
         yield "(inherited): open only since an upgrade. `orchestra exposure close-inherited` closes it."
