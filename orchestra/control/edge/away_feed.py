@@ -1,6 +1,6 @@
 """Turns the route table's updates into those for the away nodes, and warns of the keys that they lack."""
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -72,10 +72,10 @@ class AwayFeed:
         self._shared_keys[node] = reduced.shared_keys
         return updates
 
-    def findings(self) -> Iterator[Finding]:
+    def findings(self, proxy_nodes: Container[str]) -> Iterator[Finding]:
         for node, keys in sorted(self._shared_keys.items()):
-            if self.is_restricted(node):
-                yield from (_finding(node, shared) for shared in sorted(keys))
+            if node in proxy_nodes and self.is_restricted(node):
+                yield from {each.public_name: _finding(node, each) for each in sorted(keys)}.values()
 
     def gateway_routes(self, table: Updates, namespace: str) -> Iterable[Route]:
         return gateway_routes((each.host for each in self._decoded(table).values()), namespace)

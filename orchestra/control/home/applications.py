@@ -39,7 +39,7 @@ class Standing(Enum):
     PRIVATE = "its application is private"
     SHARES_SECRET = "it uses a Secret of an application that stays there"
     NEIGHBOR = "it may serve an application that stays there"
-    OPENS_PORT = "its port on the node would be public there"
+    OPENS_PORT = "`orchestra exposure public` has not opened its port on the node"
     HAS_MUCH_TO_LOSE = "it is not public, and may have secrets or data"
 
     @property
@@ -47,8 +47,17 @@ class Standing(Enum):
         return self not in (Standing.PUBLIC, Standing.UNDECIDED)
 
     @property
+    def may_become_public(self) -> bool:
+        """Whether a Service or a route that is created next would make it PUBLIC."""
+        return self in (Standing.UNDECIDED, Standing.HAS_MUCH_TO_LOSE, Standing.NEIGHBOR)
+
+    @property
     def is_known_as_private(self) -> bool:
         return self in (Standing.RAN_AT_HOME, Standing.PRIVATE, Standing.SHARES_SECRET, Standing.NEIGHBOR)
+
+    def spread_nodes(self, allowed: frozenset[str]) -> frozenset[str] | None:
+        """Returns `PodShape.home_nodes`. A pod that may be public in a moment waits, and keeps its spread."""
+        return None if self is Standing.TOO_NEW else allowed
 
     @property
     def rejection_reason(self) -> str:
@@ -94,7 +103,7 @@ def member_of(pod: core.Pod, top: meta.ObjectMeta) -> Member:
         dict(pod.metadata.labels),
         secrets,
         pod.metadata.annotations.get(EXPOSURE) or top.annotations.get(EXPOSURE, ""),
-        any(defaults.host_ports(pod.spec)),
+        any(defaults.outer_host_ports(pod.spec)),
         bool(secrets or claim_names(pod)) or has_account or _HELM_HOOK in top.annotations,
     )
 
@@ -149,15 +158,16 @@ class Applications:
             return standing
         if not self._secrets.isdisjoint(member.secrets):
             return Standing.SHARES_SECRET
-        if Standing.OPENS_PORT in exposures or (member.has_host_ports and not member.choice):
-            return Standing.OPENS_PORT
-        if member.choice or Standing.PUBLIC in exposures:
-            return Standing.PUBLIC
+        is_public = bool(member.choice) or Standing.PUBLIC in exposures
         # Nothing shows which application uses a database. So a namespace counts as one application, and in
         # the shared namespace, any pod behind a Service may be part of any.
         is_related = bool(exposures) or not self._is_shared
-        if self._at_home and is_related:
+        if self._at_home and is_related and not is_public:
             return Standing.NEIGHBOR
+        if Standing.OPENS_PORT in exposures or (member.has_host_ports and not member.choice):
+            return Standing.OPENS_PORT
+        if is_public:
+            return Standing.PUBLIC
         return Standing.HAS_MUCH_TO_LOSE if member.has_much_to_lose else Standing.UNDECIDED
 
     def _own_reason(self, member: Member, exposures: set[Standing]) -> Standing | None:

@@ -129,23 +129,26 @@ class Home:
             for pod in pods
         )
 
-    def misplaced_pods(self) -> Iterator[core.Pod]:
-        """Yields the pods on away nodes that have become private since they were placed."""
-        nodes = self._nodes_by_name() if self.away else {}
-        for pod in (each for name in self.away for each in self._pods.by_index(BY_NODE, name)):
-            node = pod.spec.nodeName
-            is_ending = pod.status.phase in FINISHED or pod.metadata.HasField("deletionTimestamp")
-            if is_ending or _is_node_bound(pod):
-                continue
-            if not self.standing(pod).is_known_as_private or node in self._nodes_with_data(pod, nodes):
-                continue
-            # Binding has set the pod's own `nodeName`, so only that of its template shows a choice.
-            wishes = copy_of(pod).spec
-            top = self._top_controller(pod)
-            template = None if isinstance(top, core.Pod) else template_of(top)
-            wishes.nodeName = "" if template is None else template.spec.nodeName
-            if node not in chosen_nodes(wishes, nodes, self.away):
-                yield pod
+    def pods_away(self) -> list[core.Pod]:
+        return [pod for name in self.away for pod in self._pods.by_index(BY_NODE, name)]
+
+    def is_misplaced(self, pod: core.Pod) -> bool:
+        """Whether a pod on an away node has become private since it was placed."""
+        is_ending = pod.status.phase in FINISHED or pod.metadata.HasField("deletionTimestamp")
+        standing = self.standing(pod)
+        if is_ending or _is_node_bound(pod) or not standing.is_known_as_private:
+            return False
+        # Binding has set the pod's own `nodeName`, so only that of its template shows a choice.
+        top = self._top_controller(pod)
+        template = None if isinstance(top, core.Pod) else template_of(top)
+        if template is None and standing is Standing.NEIGHBOR:
+            # It may have named its node, as the pod of `orchestra debug node/NAME` does.
+            return False
+        wishes = copy_of(pod).spec
+        wishes.nodeName = "" if template is None else template.spec.nodeName
+        nodes = self._nodes_by_name()
+        allowed = chosen_nodes(wishes, nodes, self.away) | self._nodes_with_data(pod, nodes)
+        return pod.spec.nodeName not in allowed
 
     def routes_changed(self) -> None:
         """Call it when `gateway_routes` may return something else."""
@@ -164,11 +167,11 @@ class Home:
             return Standing.TOO_NEW
         member = member_of(pod, self._top_controller(pod).metadata)
         standing = self._applications_in(pod.metadata.namespace).standing(member)
-        if standing.stays_at_home:
+        if standing.stays_at_home and not standing.may_become_public:
             return standing
         # A timestamp that is far in the future must not make the pod wait for that long.
         age_seconds = abs(self._clock.wall_ns() // NS_PER_SECOND - member.created)
-        is_new = standing is Standing.UNDECIDED and age_seconds < SETTLE_SECONDS
+        is_new = standing.may_become_public and age_seconds < SETTLE_SECONDS
         return Standing.TOO_NEW if is_new or not self.has_all_routes() else standing
 
     def _top_controller(self, obj: ApiObject) -> ApiObject:
@@ -239,7 +242,9 @@ class Home:
             self._record(obj, member)
             self._forget(namespace)
         elif (applications := self._applications.get(namespace)) is not None:
-            if old is not None and applications.keeps_at_home(member.application):
+            if old is not None and (
+                applications.keeps_at_home(member.application) or _member(old).choice != member.choice
+            ):
                 self._forget(namespace)
             elif new is not None:
                 applications.add(member)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.control.insight.exposure.findings import (
     inherited_findings,
     misplaced_findings,
@@ -96,10 +97,11 @@ class PolledState:
         found = list(old_agent_findings(informers.of(NODE).list()))
         workload_kinds = DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB
         found += old_project_findings(each for kind in workload_kinds for each in informers.of(kind).list())
-        if self._sources.home is not None:
-            found += misplaced_findings(self._sources.home.misplaced_pods())
+        if (home := self._sources.home) is not None:
+            pods = iterate_time_sliced(home.pods_away())
+            found += misplaced_findings([pod async for pod in pods if home.is_misplaced(pod)])
         if (edge := self._sources.edge()) is not None:
-            found += edge.away.findings()
+            found += edge.away.findings(edge.proxies.selected_nodes)
         policy = stored_policy(informers.of(SERVICE_CIDR).get("", KUBERNETES))
         if policy is not None and policy.inherited_sites:
             await import_in_thread("orchestra.control.insight.exposure.listing")

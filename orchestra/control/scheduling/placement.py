@@ -84,7 +84,7 @@ class Placer:
         constrained = shape
         if (confinement := self._home.confinement(pod)) is not None:
             if confinement.standing.stays_at_home:
-                constrained = replace(shape, home_nodes=confinement.nodes)
+                constrained = replace(shape, home_nodes=confinement.standing.spread_nodes(confinement.nodes))
                 needs.nodes.append((confinement.nodes, confinement.standing.rejection_reason))
             elif not needs.selected_node:
                 needs.avoided |= view.nodes.keys() - confinement.nodes

@@ -83,6 +83,11 @@ def keys_of_hosts(hosts: Iterable[str]) -> set[str]:
     return {host or ANY_HOST for host in hosts} or {ANY_HOST}
 
 
+def outer_host_ports(spec: core.PodSpec) -> Iterator[core.ContainerPort]:
+    """Yields the `host_ports` that other machines can reach."""
+    return (port for port in host_ports(spec) if port.hostIP not in ("127.0.0.1", "::1"))
+
+
 def host_ports(spec: core.PodSpec) -> Iterator[core.ContainerPort]:
     """Yields the ports that a pod declares on its node. Each has its number in `hostPort`, or else in
     `containerPort`.

@@ -71,7 +71,7 @@ def about_service(service: core.Service, audience: Audience) -> str:
 
 def about_host_ports(spec: core.PodSpec, audience: Audience) -> str:
     """Returns the statement about a pod's or a template's hostPorts, or "" if they are private."""
-    ports = (port for port in defaults.host_ports(spec) if port.hostIP not in ("127.0.0.1", "::1"))
+    ports = defaults.outer_host_ports(spec)
     return _about_pod_ports([port.hostPort or port.containerPort for port in ports], audience)
 
 

@@ -16,5 +16,5 @@ def kept_at_home(
     if standing is None:
         return shape
     allowed = allowed_nodes(pod.spec, nodes, away_nodes(nodes.values()))
-    constraint = allowed, standing.rejection_reason
-    return replace(shape, claim_constraints=(*shape.claim_constraints, constraint), home_nodes=allowed)
+    constraints = *shape.claim_constraints, (allowed, standing.rejection_reason)
+    return replace(shape, claim_constraints=constraints, home_nodes=standing.spread_nodes(allowed))

@@ -170,27 +170,33 @@ async def test_only_the_owner_moves_a_port_of_a_node_to_the_vm(home):
     published.metadata.name = "shop-ports"
     await home.create(published, service_of("shop"), ingress("shop", "shop.example.org/ shop:80"))
     port = "ports: [{containerPort: 80, hostPort: 81}]"
-    await home.create(workload("shop"), workload("game", "Pod", port))
+    await home.create(workload("shop"), workload("game", "StatefulSet", port))
     assert await home.places("shop") == await home.places("game") == {Standing.OPENS_PORT.value}
-    for kind, name in ((SERVICE, "shop-ports"), (POD, "game")):
+    for kind, name in ((SERVICE, "shop-ports"), (STATEFUL_SET, "game")):
         await home.objects.mutate(kind, "default", name, choose("public"))
     assert await home.places("shop") == await home.places("game") == {"vm"}
 
 
-async def test_the_vm_is_no_empty_domain_for_pods_that_stay_at_home(home):
-    spread = "maxSkew: 1, topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: old}}"
+async def test_the_vm_is_a_domain_only_for_pods_that_may_run_there(home):
+    spread = "maxSkew: 1, topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: NAME}}"
     spec = f"topologySpreadConstraints: [{{{spread}, whenUnsatisfiable: DoNotSchedule}}]"
-    await home.create(workload("old", spec=spec))
+    await home.create(workload("old", spec=spec.replace("NAME", "old")))
     await home.join("vm")
     for pod in await home.pods("old"):
         await home.delete(pod)
     assert await home.places("old") == {"pi"}
 
+    await home.create(workload("blog", container=SECRET % "key", spec=spec.replace("NAME", "blog")))
+    await asyncio.sleep(1)
+    await home.create(service_of("blog", type="NodePort"))
+    assert await home.places("blog") == {"pi", "vm"}
+
 
 async def test_status_names_the_pods_on_the_vm_that_have_become_private(home):
     await only_a_vm_is_free(home)
     specs = {"vault": "", "named": "nodeName: vm", "pinned": "nodeSelector: {kubernetes.io/hostname: vm}"}
-    await home.create(workload("logs", "DaemonSet"))
+    await home.create(workload("logs", "DaemonSet"), workload("debug", "Pod", spec="nodeName: vm"))
+    await home.create(service_of("debug"))
     await home.create(*(workload(name, "StatefulSet", spec=spec) for name, spec in specs.items()))
     assert await home.places("vault") == {"vm"}
     plane = home.leader.runner.control_plane

@@ -31,6 +31,7 @@ from orchestra.objects.generic.exposed import (
 )
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.own_names import RESTORER
 from orchestra.objects.pods.static_pods import MIRROR
@@ -127,14 +128,22 @@ class ExposureScopes(LookupPlugin[ApiObject]):
     ) -> str:
         """Returns the widest scope for a Service's new ports, which must not publish what was at home."""
         old = request.old
+        limit = LONE
         if old is not None and old_keys:
-            return resolved(_record_of(old.metadata).first, audience.policy.default_scope)
-        if not (audience.nodes and audience.home_sites):
-            return LONE
+            limit = resolved(_record_of(old.metadata).first, audience.policy.default_scope)
+        if audience.nodes and audience.home_sites and await self._belongs_to_home(request, audience):
+            return narrower(limit, sites_scope(audience.home_sites))
+        return limit
+
+    async def _belongs_to_home(self, request: Request[ApiObject], audience: notices.Audience) -> bool:
+        """Whether a Service is older than the public nodes, or an Ingress leads a private name to it."""
+        if request.obj.metadata.labels.get(MANAGED_BY) == MANAGER:
+            # The proxy behind it decides for each name.
+            return False
         places = audience.nodes.values()
         joined_seconds = min(place.joined_seconds for place in places)
-        if old is not None and old.metadata.creationTimestamp.seconds < joined_seconds:
-            return sites_scope(audience.home_sites)
+        if request.old is not None and request.old.metadata.creationTimestamp.seconds < joined_seconds:
+            return True
         verdicts = (
             decide(route.exposure, of_host(route.host), place, audience.policy)
             for ingress in await self._lookups.list_uncached(kinds.INGRESS, request.namespace)
@@ -142,7 +151,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
             if route.service == request.name
             for place in places
         )
-        return sites_scope(audience.home_sites) if Verdict.PRIVATE in verdicts else LONE
+        return Verdict.PRIVATE in verdicts
 
     async def admit(self, request: Request[ApiObject]) -> None:
         if _is_remembered(request):
@@ -168,7 +177,7 @@ class ExposureScopes(LookupPlugin[ApiObject]):
             if notice := _notice(obj, group, audience._replace(scope=scope)):
                 _warn(request, notice, "prevent that", PRIVATE)
             elif _notice(obj, group, audience):
-                _warn(request, "stays off the public nodes, as it did before", "publish it", PUBLIC)
+                _warn(request, "belongs to the home, and stays off the public nodes", "publish it", PUBLIC)
 
     async def _update_memory(self, request: Request[ApiObject]) -> None:
         """Remembers what the write removes, and forgets what it brings back."""

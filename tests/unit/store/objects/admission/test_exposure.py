@@ -94,9 +94,10 @@ async def test_another_type_does_not_publish_a_service_of_the_home(home, clock, 
 
 
 @pytest.mark.parametrize(("host", "scope"), [("vault.home.arpa", "sites:default"), ("blog.org", "public")])
-async def test_a_node_port_does_not_publish_what_has_a_private_name(home, host, scope):
+@pytest.mark.parametrize("first_type", ["ClusterIP", "LoadBalancer"])
+async def test_a_node_port_does_not_publish_what_has_a_private_name(home, host, scope, first_type):
     await join_vm(home)
-    await home.create(service("web"))
+    await home.create(service("web", first_type))
     await home.create(ingress("web", f"{host}/ web"))
     await home.create(ingress("other", "other.home.arpa/ other"))
     assert (await written(home.update, service("web", "NodePort")))[0] == scope
