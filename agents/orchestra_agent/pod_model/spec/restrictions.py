@@ -63,7 +63,12 @@ def _apparmor_profile(pod: core.Pod, container: core.Container, *, is_image: boo
 
 
 def ignored_fields(
-    pod: core.Pod, container: core.Container, isolation: str, unsupported: UnsupportedFeatures
+    pod: core.Pod,
+    container: core.Container,
+    isolation: str,
+    unsupported: UnsupportedFeatures,
+    *,
+    has_landlock: bool = False,
 ) -> list[str]:
     """Returns a warning for each field that should restrict the container, but has no effect on this node."""
     # The first three functions yield (field, explanation) for the settings that every node ignores.
@@ -72,6 +77,7 @@ def ignored_fields(
         *restrictions.ignored_in_pod(pod.spec),
         *restrictions.ignored_in_container(container),
         *_ignored_here(pod, container, isolation, unsupported),
+        *(() if isolation == NAMESPACES or has_landlock else _writable_mounts(pod, container)),
     )
     return list(dict.fromkeys(f"{field}: {explanation}" for field, explanation in ignored))
 
@@ -115,11 +121,13 @@ def _ignored_here(
     """Yields (field, explanation) for each field that is ignored only on this node or for this pod."""
     if unsupported.apparmor and restrictions.needs_apparmor(pod, container):
         yield "appArmorProfile", f"it is ignored: {unsupported.apparmor}"
-    if isolation == NAMESPACES:
-        return
     # "Default" asks for parts of /proc to be masked, which takes mounts.
-    if container.securityContext.procMount == "Default":
+    if isolation != NAMESPACES and container.securityContext.procMount == "Default":
         yield "securityContext.procMount", _NO_MOUNTS
+
+
+def _writable_mounts(pod: core.Pod, container: core.Container) -> Iterator[tuple[str, str]]:
+    """Yields (field, explanation) for each `readOnly` that matters, if nothing enforces it."""
     read_only_claims = {
         each.name for each in pod.spec.volumes if each.volumeSource.persistentVolumeClaim.readOnly
     }

@@ -7,6 +7,7 @@ gets a rule, and what appears there later stays denied.
 import os
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
+from itertools import permutations
 from typing import TYPE_CHECKING, Final
 
 from orchestra_agent.pod_model.spec.security import SecurityFailure
@@ -39,9 +40,13 @@ def check_landlock(denial: str) -> None:
         )
 
 
-def with_landlock(spec: ContainerSpec, volumes: Iterable[VolumeMount], own: Iterable[str]) -> ContainerSpec:
-    """Adds the rules. `own` are further paths that the container may write to. It blocks."""
+def with_landlock(spec: ContainerSpec, volumes: Collection[VolumeMount], own: Iterable[str]) -> ContainerSpec:
+    """Adds the rules. `own` are further paths that the container may write to. It blocks.
+
+    Raises: SecurityFailure.
+    """
     assert spec.root.view is not None
+    _refuse_nested_read_only(volumes)
     rules = _rules_of(spec.root.view)
     writable = [*own, *_DEVICES, *(spec.security.devices if spec.security else ())]
     read_only: list[str] = []
@@ -50,6 +55,18 @@ def with_landlock(spec: ContainerSpec, volumes: Iterable[VolumeMount], own: Iter
     rules["writable"] = list(map(os.path.realpath, writable))
     rules["read_only_volumes"] = list(map(os.path.realpath, read_only))
     return replace(spec, root=replace(spec.root, view={**spec.root.view, "landlock": rules}))
+
+
+def _refuse_nested_read_only(volumes: Collection[VolumeMount]) -> None:
+    """Rules only add rights, so none can protect a part of a writable hostPath."""
+    host_paths = [each for each in volumes if each.kind == "node"]
+    for inner, outer in permutations(host_paths, 2):
+        is_nested = is_within(inner.source, [outer.source]) and is_within(inner.target, [outer.target])
+        if is_nested and inner.read_only and not outer.read_only:
+            raise SecurityFailure(
+                f"this node has no namespaces, so {inner.target} cannot be readOnly inside the writable "
+                f"{outer.target}"
+            )
 
 
 def _rules_of(view: "ViewSettings") -> "LandlockRules":

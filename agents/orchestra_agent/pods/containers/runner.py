@@ -353,8 +353,13 @@ class ContainerRunner:
         """
         runtime = self._context.runtime
         cgroups = runtime.cgroups
+        has_landlock = spec.root.view is not None and spec.root.view["landlock"] is not None
         ignored = ignored_fields(
-            self.pod, self.manifest_of(container), runtime.isolation, runtime.unsupported
+            self.pod,
+            self.manifest_of(container),
+            runtime.isolation,
+            runtime.unsupported,
+            has_landlock=has_landlock,
         )
         # A pod may ask for a user namespace and not get one. If it gets one, the file `user_ids` in the pod's
         # directory records the namespace's first host uid.

@@ -13,6 +13,7 @@ import pytest
 
 from orchestra.base.system import private_paths
 from orchestra.pb import core
+from orchestra_agent.pod_model.spec.security import SecurityFailure
 from orchestra_agent.pods.containers.landlock_rules import with_landlock
 from orchestra_agent.pods.containers.node_programs import installations
 from orchestra_agent.pods.containers.node_view import revealed_paths
@@ -140,6 +141,13 @@ def test_landlock_allows_writes_only_to_writable_volumes_and_no_other_sockets(
     command = [sys.executable, "-c", _UNDER_LANDLOCK, json.dumps(rules), str(version), *allowed, *denied]
     with listen(place / "socket"):
         assert subprocess.check_output(command, cwd=place, text=True).splitlines() == allowed
+
+
+def test_landlock_refuses_a_read_only_part_of_a_writable_host_path() -> None:
+    spec = ContainerSpec("p/c/1", "p", [], {}, "/", "", root=Root(view=VIEW))
+    volumes = [VolumeMount(path, path, path != "/srv", "", kind="node") for path in ("/srv", "/srv/keys")]
+    with pytest.raises(SecurityFailure, match="/srv/keys cannot be readOnly inside the writable /srv"):
+        with_landlock(spec, volumes, [])
 
 
 def test_a_path_reveals_installations_but_not_what_is_beside_them(place: Path) -> None:

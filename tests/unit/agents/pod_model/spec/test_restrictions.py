@@ -145,6 +145,7 @@ def test_a_node_without_namespaces_warns_of_mounts_that_stay_writable() -> None:
     made = pod(mounts=mounts, volumes=volumes)
     assert ignored(made, "host") == ["volumeMounts[1].readOnly: it is ignored: this node has no namespaces"]
     assert ignored(made) == []
+    assert ignored_fields(made, made.spec.containers[0], "host", UNABLE, has_landlock=True) == []
 
 
 def test_a_node_that_makes_no_user_namespaces_says_why() -> None:
