@@ -24,7 +24,6 @@ from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.session import Session
 from orchestra.client.waiting.replacements import WorkloadReader
 from orchestra.client.waiting.watches import wait_until_deleted
-from orchestra.control.home.nodes import away_nodes
 from orchestra.control.scheduling.algorithm.rebalancing import OWNER_KINDS, Move, plan_moves, rebooting_node
 from orchestra.objects.kinds import (
     NAMESPACE,
@@ -64,11 +63,8 @@ async def _plan_moves(
         term.HasField("namespaceSelector") for pod in pods for term in affinity_terms(pod.spec)
     )
     namespaces = (await client.list(NAMESPACE, "")).items if needs_labels else []
-    # The scheduler gives most pods no away node while they fit at home.
-    away = away_nodes(nodes)
-    moves = plan_moves(nodes, pods, owners, budgets, lambda node: node not in away, policies, namespaces)
     # Drop the None items, which `plan_moves` yields only so that a caller can pause the computation.
-    return filter(None, moves)
+    return filter(None, plan_moves(nodes, pods, owners, budgets, policies=policies, namespaces=namespaces))
 
 
 def _describe_move(move: Move) -> str:

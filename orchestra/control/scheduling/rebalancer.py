@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Final
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.home.nodes import away_nodes
 from orchestra.objects.kinds import (
     NAMESPACE,
     NETWORK_POLICY,
@@ -132,15 +131,13 @@ class Rebalancer:
         budgets = informer_of(POD_DISRUPTION_BUDGET).list()
         # A pod that a NetworkPolicy selects must not move to a node that cannot enforce NetworkPolicies.
         network_policies = informer_of(NETWORK_POLICY).list()
-        # The scheduler gives most pods no away node while they fit at home.
-        targets = self._steady - away_nodes(self._nodes.list()).keys()
         slice_began_ns = self._now_ns()
         for move in plan_moves(
             self._nodes.list(),
             self._pods.iterate_sync(),
             owners,
             budgets,
-            lambda node: node in targets and node in self._steady,
+            lambda node: node in self._steady,
             network_policies,
             informer_of(NAMESPACE).list(),
         ):

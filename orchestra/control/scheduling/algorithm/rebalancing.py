@@ -12,10 +12,11 @@ of these reasons:
 Every move has to be a strict improvement of one of these kinds, so that pods do not move back and forth.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from orchestra.control.home.nodes import away_nodes
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView
@@ -83,7 +84,7 @@ def rebooting_node(nodes: Iterable[core.Node]) -> str:
 
 
 def plan_moves(
-    nodes: Iterable[core.Node],
+    nodes: Collection[core.Node],
     pods: Iterable[core.Pod],
     owners: "Iterable[ScalableObject]",
     budgets: Iterable[policy.PodDisruptionBudget],
@@ -102,8 +103,11 @@ def plan_moves(
     owned: dict[str, list[bytes]] = {}
     for namespace in namespaces:
         view.set_namespace(namespace.metadata.name, dict(namespace.metadata.labels))
+    # The scheduler gives most pods no away node while they fit at home.
+    away = away_nodes(nodes)
     for node in nodes:
-        view.set_node(node)
+        if node.metadata.name not in away:
+            view.set_node(node)
         yield None
     for pod in pods:
         if pod.status.phase not in FINISHED:
@@ -119,7 +123,9 @@ def plan_moves(
     for owner in sorted(owners, key=name_of):
         workload = Workload(owner, list(map(core.Pod.FromString, owned.pop(owner.metadata.uid, ()))))
         movable = _movable_pods(workload, exhausted_budgets.get(owner.metadata.namespace, ()))
-        candidates.append((owner, [pod.SerializeToString() for pod in movable]))
+        candidates.append(
+            (owner, [pod.SerializeToString() for pod in movable if pod.spec.nodeName not in away])
+        )
         yield None
     yield from _moves_until_stable(view, candidates, is_steady)
 

@@ -10,6 +10,7 @@ from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.algorithm.rebalancing import ANNOTATION, plan_moves
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
+from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.pb import meta, policy
 from tests.unit.control.scheduling.making import HOST, ZONE, apart, near, spread
 from tests.unit.objects.traffic import making
@@ -40,6 +41,15 @@ class Cluster:
 )
 def test_moves(places: str, expected: str) -> None:
     assert [m.pod.spec.nodeName + m.targets[0] for m in Cluster(*places.split()).plan()] == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("places", "expected"), [("aaa", ["ab"]), ("aab", []), ("accc", []), ("aac", ["ab"])]
+)
+def test_a_public_vm_is_left_out(places: str, expected: list[str]) -> None:
+    cluster = Cluster(places)
+    cluster.nodes[2].metadata.labels[PUBLIC_ADDRESS_LABEL] = "own"
+    assert [move.pod.spec.nodeName + "".join(move.targets) for move in cluster.plan()] == expected
 
 
 SPENT = policy.PodDisruptionBudget(metadata=meta.ObjectMeta(namespace="default"), spec={"selector": {}})
