@@ -56,7 +56,11 @@ class Standing(Enum):
         return self in (Standing.RAN_AT_HOME, Standing.PRIVATE, Standing.SHARES_SECRET, Standing.NEIGHBOR)
 
     def spread_nodes(self, allowed: frozenset[str]) -> frozenset[str] | None:
-        """Returns `PodShape.home_nodes`. A pod that may be public in a moment waits, and keeps its spread."""
+        """Returns `PodShape.home_nodes`.
+
+        A pod that may be public in a moment counts the away nodes as domains, so a required spread makes
+        it wait.
+        """
         return None if self is Standing.TOO_NEW else allowed
 
     @property

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.base.clock import Clock
+from orchestra.control.home.applications import Standing
 from orchestra.control.home.tracker import Home
 from orchestra.control.scheduling.algorithm.preemption import Preemption
 from orchestra.control.scheduling.cache import SchedulerCache
@@ -83,6 +84,7 @@ class Placer:
         needs = self._claims.needs(pod)
         constrained = shape
         if (confinement := self._home.confinement(pod)) is not None:
+            needs.is_too_new = confinement.standing is Standing.TOO_NEW
             if confinement.standing.stays_at_home:
                 constrained = replace(shape, home_nodes=confinement.standing.spread_nodes(confinement.nodes))
                 needs.nodes.append((confinement.nodes, confinement.standing.rejection_reason))

@@ -16,7 +16,6 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.home.applications import Standing
 from orchestra.control.home.tracker import Home
 from orchestra.control.scheduling.binding import Binder
 from orchestra.control.scheduling.cache import SchedulerCache
@@ -406,7 +405,7 @@ class Scheduler(Actor):
         )
         now_ns = self._clock.monotonic_ns()
         self._queue.failed(key, now_ns, unschedulable=True, caller_retries=is_retried_by_cache)
-        if Standing.TOO_NEW.rejection_reason in needs.obstacle:
+        if needs.is_too_new and needs.obstacle:
             self._queue.retry_by(key, now_ns + _TOO_NEW_RETRY_NS)
         if self._devices is not None and devices is not None:
             writes += self._devices.writes_while_waiting(pod, devices, node, is_preempting=bool(preemption))

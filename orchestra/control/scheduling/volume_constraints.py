@@ -52,6 +52,8 @@ class VolumeNeeds:
     provisioner_message: str = ""
     # The nodes to choose only if no other fits: they lack a CSI driver, or its provisioner has refused them.
     avoided: set[str] = field(default_factory=set)
+    # Whether the pod stays at home only for the moment. No event marks the end of that.
+    is_too_new: bool = False
     # The pods that use one of the ReadWriteOncePod claims. If there are any, they are the only `obstacle`.
     exclusive_users: list[core.Pod] = field(default_factory=list)
 

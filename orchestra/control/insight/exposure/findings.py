@@ -47,7 +47,7 @@ def misplaced_findings(pods: Iterable[core.Pod]) -> Iterator[Finding]:
     if names:
         yield Finding(
             f"pods that belong at home run on a public node, with their Secrets: {abbreviate_names(names)}",
-            "delete them, so that they are replaced at home, or name the node in their nodeSelector",
+            "create them again, which puts them at home, or name the node in their nodeSelector",
             is_fatal=False,
             id="exposure/misplaced-pods",
         )

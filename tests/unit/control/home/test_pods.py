@@ -191,6 +191,10 @@ async def test_the_vm_is_a_domain_only_for_pods_that_may_run_there(home):
     await home.create(service_of("blog", type="NodePort"))
     assert await home.places("blog") == {"pi", "vm"}
 
+    await home.cordon("vm")
+    await home.create(workload("new", container=SECRET % "key", spec=spec.replace("NAME", "new")))
+    assert await home.places("new") == {"pi"}
+
 
 async def test_status_names_the_pods_on_the_vm_that_have_become_private(home):
     await only_a_vm_is_free(home)
