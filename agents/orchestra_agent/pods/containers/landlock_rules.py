@@ -58,11 +58,15 @@ def with_landlock(spec: ContainerSpec, volumes: Collection[VolumeMount], own: It
 
 
 def _refuse_nested_read_only(volumes: Collection[VolumeMount]) -> None:
-    """Rules only add rights, so none can protect a part of a writable hostPath."""
-    host_paths = [each for each in volumes if each.kind == "node"]
-    for inner, outer in permutations(host_paths, 2):
-        is_nested = is_within(inner.source, [outer.source]) and is_within(inner.target, [outer.target])
-        if is_nested and inner.read_only and not outer.read_only:
+    """Rules only add rights, so none can protect a part of a writable volume.
+
+    If the mountPaths are not nested, that part is writable through the other mount in Kubernetes too.
+    """
+    for inner, outer in permutations(volumes, 2):
+        if not inner.read_only or outer.read_only or not is_within(inner.target, [outer.target]):
+            continue
+        is_copy = inner.kind in ("files", "secrets", "token")
+        if not is_copy and is_within(os.path.realpath(inner.source), [os.path.realpath(outer.source)]):
             raise SecurityFailure(
                 f"this node has no namespaces, so {inner.target} cannot be readOnly inside the writable "
                 f"{outer.target}"
