@@ -54,8 +54,7 @@ async def _push(session: Session) -> int:
             )
             node_kinds = ", ".join(map(str, targets)) or "any node"
             # `dockerfile_description` is "" unless the image was built from a Dockerfile. Unlike with Docker,
-            # the files of an image without a base image are laid over the node's own file system. The
-            # container then uses the programs that are installed on the node, such as python3.
+            # an image without a base image uses the programs that are installed on the node, such as python3.
             base = dockerfile_description or session.options.base or "the node's own programs"
             quoted_command = f"`{shlex.join(command)}` " if command else ""
             print_line(f"{name} runs {quoted_command}on {node_kinds}, with {base}")

@@ -32,10 +32,7 @@ if TYPE_CHECKING:
 _NETWORK_SETUP_SECONDS: Final = 10.0
 # What it means for applications if one of these node conditions is not True. "" if its message says enough.
 _CONSEQUENCES: Final = {
-    PODS_ISOLATED: (
-        "Images are ignored except for pushed folders, volumes are not mounted, and pods see all files of "
-        "this user"
-    ),
+    PODS_ISOLATED: "Images are ignored except for pushed folders, and volumes are not mounted",
     # Without a pod network, all pods run as if they had `hostNetwork: true`. Orchestra then sets $PORT to the
     # port that a container should use for its first containerPort.
     POD_NETWORK: "Cluster IPs and DNS do not work, and a program has to listen on $PORT or on a free port",
@@ -85,6 +82,9 @@ def _node_warnings(node: core.Node, why_no_ids: str) -> Iterator[str]:
         # not apply then.
         if condition.type != POD_NETWORK or condition.reason == "HostNetwork":
             sentences.append(_CONSEQUENCES[condition.type])
+        # After a denial, Landlock confines the pods.
+        if condition.type == PODS_ISOLATED and not denial:
+            sentences.append("Pods see all files of this user")
         if "nft is missing" in message and not is_rootless:
             sentences.append(_INSTALL_NFT_HINT)
         yield "\n  ".join(f"{sentence}." for sentence in sentences if sentence)

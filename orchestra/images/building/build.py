@@ -3,7 +3,7 @@
 A folder with a Dockerfile goes to an external builder (`dockerfiles.py`). Any other source is packed into
 /app without a container engine, and its Python requirements are installed into /app/.packages.
 
-Without a base image, a container sees the node's own file system with the image's files on top of it, so the
+Without a base image, a container sees the node's programs and libraries beside the image's files, so the
 image depends on the node's Python and C library. Its label orchestra.dev/base is then "node". One image, a
 "variant", is built for each "kind of node" (`NodeTarget`). Unless one image runs on any node, the variants
 are joined in an OCI index. Each entry of the index names a kind of node, and a node pulls the entry that
@@ -410,7 +410,7 @@ async def _base(recipe: Recipe, node_kind: NodeTarget) -> tuple[dict[str, Any], 
 
 
 def _uses_node_files(settings: Mapping[str, Any]) -> bool:
-    """Returns whether an image runs on top of the node's own files. `settings` is its config's `config`."""
+    """Returns whether an image runs with the node's programs. `settings` is its config's `config`."""
     return string_map(settings, "Labels").get(labels.BASE) == labels.NODE
 
 

@@ -1,12 +1,12 @@
 """The labels and annotations by which `orchestra push` tells nodes how to run an image, and their values.
 
-By default a pushed image has no base image: its files are laid over the node's own file system, and it uses
+By default a pushed image has no base image: it sees the node's programs and libraries, and uses
 the node's Python and C library. So nodes publish the versions that they have, and images name what they need.
 """
 
 from typing import Final
 
-# The image label BASE has the value NODE if the image runs on top of the node's own files.
+# The image label BASE has the value NODE if the image runs with the node's programs and libraries.
 BASE: Final = "orchestra.dev/base"
 NODE: Final = "node"
 # The image label BUILT_BY has the value PUSH if `orchestra push` has assembled the image.

@@ -1,7 +1,7 @@
 """Describes the platform, the Python and the C library that a node has, or that an image needs.
 
 Unlike in Kubernetes, an image of `orchestra push` may contain only an application and no base image. Its
-container then sees the node's file system, and uses the Python and the C library that are installed there.
+container then uses the Python and the C library that are installed on the node.
 Builds use `NodeTarget` to decide which images to make, and nodes use it to choose an image from an OCI image
 index.
 """

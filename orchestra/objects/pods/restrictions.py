@@ -20,7 +20,10 @@ _NO_MULTUS = (
     "it is ignored: without Multus, a pod has only the cluster's network. For broadcasts and multicast on "
     "the LAN, set hostNetwork: true. For an address on the LAN, use a Service of type LoadBalancer"
 )
-_NO_SELINUX = "it is ignored: nodes give containers no SELinux label"
+_NO_SELINUX = (
+    "it is ignored: nodes give containers no SELinux label, and one that enforces SELinux does not start "
+    "the pod"
+)
 
 
 def has_user_namespace(spec: core.PodSpec) -> bool:

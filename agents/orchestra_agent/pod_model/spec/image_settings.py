@@ -1,7 +1,7 @@
 """Merges an image's configuration with a container's spec, which overrides it as in Kubernetes.
 
-Two things are specific to Orchestra: a pushed folder contains only /app, and sees the node's own files at
-other paths; and the agent can tell a program where to listen, through the variables HOST and PORT.
+Two things are specific to Orchestra: a pushed folder contains only /app, and uses the node's programs and
+libraries; and the agent can tell a program where to listen, through the variables HOST and PORT.
 """
 
 import re
