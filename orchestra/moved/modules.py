@@ -159,7 +159,6 @@ MOVED = {
     "orchestra.cli.verbs.service_addresses": "orchestra.cli.local.report",
     "orchestra.cli.verbs.site_certificates": "orchestra.cli.verbs.https_certificates",
     "orchestra.cli.verbs.up_report": "orchestra.cli.local.report",
-    "orchestra.cli.verbs.volume_tasks": "orchestra.cli.resources.volume_tasks",
     "orchestra.cli.waiting": "orchestra.client.waiting.watches",
     "orchestra.cli.watched_folder": "orchestra.hosts.local.watched_folder",
     "orchestra.client.applying": "orchestra.client.calls.writes",

@@ -116,15 +116,16 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
         yield None
         return
     from orchestra.cli.verbs.backup_contents import print_contents, warn_about_sites
-    from orchestra.cli.verbs.restic_backups import check_restic, key_file_of, local_backup
+    from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.master.backups.contents import contents_of
+    from orchestra.master.backups.restoring.files import check_restic, key_file_of
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_backup, store_in_backup
 
     async with local_backup(session, text=location) as backup:
         file = backup.file
         await in_daemon_thread(partial(check_backup, file))
-        async with key_file_of(session, backup) as key_file:
+        async with key_file_of(backup) as key_file:
             # None means an open cluster: one without TLS, authentication and keys.
             if restored_keys(store_in_backup(file), key_file) is None:
                 raise OrchestraError(
@@ -135,7 +136,7 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
             warn_about_sites(session, contents)
             restore_from_here = None
             if contents.has_restic_volumes:
-                check_restic(session)
+                check_restic(backup)
                 restore_from_here = partial(_restore_volumes_from_here, session, saved, backup.address)
             yield FleetRestore(
                 file, key_file, contents.volumes.held > 0, restore_from_here, contents.has_mirrored_volumes

@@ -3,8 +3,9 @@
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
-from orchestra.cli.verbs.restic_backups import local_backup, open_repository
-from orchestra.cli.verbs.saved_sources import SavedSources, full_copy
+from orchestra.cli.verbs.stored_backups import local_backup, restore_of
+from orchestra.master.backups.restoring.files import open_repository
+from orchestra.master.backups.restoring.sources import SavedSources, full_copy
 from orchestra.objects.volumes.backups import describe
 
 
@@ -14,7 +15,7 @@ async def print_dump(session: Session) -> int:
             "exactly two arguments are required: the backup or its folder, and a workload's NAME"
         )
     async with local_backup(session, text=session.arguments[0]) as backup:
-        sources = SavedSources(session, backup)
+        sources = SavedSources(restore_of(session), backup)
         (saved,) = await sources.named(session.arguments[1], is_dump=True)
         data = sources.all[saved]
         if data.problem:
@@ -23,7 +24,7 @@ async def print_dump(session: Session) -> int:
             )
         out = ByteWriter(session.out)
         if data.reference:
-            async with open_repository(session, backup, data.reference.repository) as repository:
+            async with open_repository(backup, data.reference.repository) as repository:
                 await repository.read_dump(data.reference.snapshot, out.write)
             return 0
         # The checksum is compared only at the end, and a database must not get a damaged dump.

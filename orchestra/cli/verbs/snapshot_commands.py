@@ -15,8 +15,10 @@ from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.stored_backups import (
     access_flags,
+    local_backup,
     print_backups,
     refuse_keys_among_backups,
+    restore_of,
     stored_backup,
 )
 from orchestra.pb.trust_v1_pb2 import Keyring
@@ -234,16 +236,16 @@ async def list_scheduled(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _output_format(session)
-    from orchestra.cli.verbs.restic_backups import decrypted, is_locked
+    from orchestra.master.backups.restoring.files import decrypted, is_locked
     from orchestra.master.backups.stored_file import checked_summary
     from orchestra.store.replication.backups.backup import check_backup
 
     async with stored_backup(session) as stored:
-        if is_locked(session, stored):
+        if is_locked(stored):
             _print_figures(session, *checked_summary(stored.file), {"locked": True})
             session.hint("It is encrypted. To verify that you can open it, set --password-file or --key-file")
             return 0
-        async with decrypted(session, stored) as backup:
+        async with decrypted(stored) as backup:
             _print_summary(session, backup.file, check_backup(backup.file))
     return 0
 
@@ -259,7 +261,7 @@ async def restore(session: Session) -> int:
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
     from orchestra.cli.verbs.backup_contents import restore_images, warn_about_sites
-    from orchestra.cli.verbs.restic_backups import key_file_of, local_backup
+    from orchestra.master.backups.restoring.files import key_file_of
     from orchestra.store.replication.backups.backup import check_backup
 
     # If several masters are restored, a folder is refused: each might find a different newest backup in it.
@@ -267,7 +269,7 @@ async def restore(session: Session) -> int:
     async with local_backup(session, must_be_named=has_several_masters) as backup:
         path = backup.file
         bootstrap = _new_cluster_identity(session, check_backup(path).hash)
-        async with nullcontext() if options.no_keys else key_file_of(session, backup) as key_path:
+        async with nullcontext() if options.no_keys else key_file_of(backup) as key_path:
             info = _make_data_dir(session, path, key_path, bootstrap)
         restore_images(path, Path(options.data_dir))
         if not options.output:
@@ -294,12 +296,11 @@ async def restore(session: Session) -> int:
 
 async def restore_volume_data(session: Session) -> int:
     """Restores volume data from a backup. The arguments are the backup and any PersistentVolumeClaims."""
-    from orchestra.cli.verbs.restic_backups import local_backup
-    from orchestra.cli.verbs.volume_backups import restore_volumes
+    from orchestra.master.backups.restoring.volumes import restore_volumes
 
     backup_location = session.arguments[0] if session.arguments else ""
     async with local_backup(session, text=backup_location) as backup:
-        return await restore_volumes(session, backup, session.arguments[1:])
+        return await restore_volumes(restore_of(session), backup, session.arguments[1:])
 
 
 async def dump(session: Session) -> int:
@@ -310,13 +311,12 @@ async def dump(session: Session) -> int:
 
 async def restore_one_namespace(session: Session) -> int:
     """Restores a namespace with its data. The arguments are the backup and the namespace."""
-    from orchestra.cli.verbs.namespace_backups import restore_namespace
-    from orchestra.cli.verbs.restic_backups import local_backup
+    from orchestra.master.backups.restoring.namespaces import restore_namespace
 
     if len(session.arguments) != 2:
         raise UsageError("exactly two arguments are required: the backup or its folder, and a NAMESPACE")
     async with local_backup(session, text=session.arguments[0]) as backup:
-        return await restore_namespace(session, backup, session.arguments[1])
+        return await restore_namespace(restore_of(session), backup, session.arguments[1])
 
 
 def _make_data_dir(

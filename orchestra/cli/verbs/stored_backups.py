@@ -3,45 +3,31 @@
 import contextlib
 import os
 import re
-import tempfile
 import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons.backup_flags import PASSWORD_FLAG, S3_FLAGS, location_of
 from orchestra.cli.flags import parse_duration
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
+from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.plan import SUFFIX, Backup, backups_among, newest_until
+from orchestra.master.backups.restoring.files import (
+    BackupSecrets,
+    LocalBackup,
+    decrypted,
+    fetched,
+    volumes_of,
+)
+from orchestra.master.backups.restoring.request import Restore, RestoreRequest
 from orchestra.master.backups.settings import Location
-from orchestra.store.persistence.errors import StorageError
 
-if TYPE_CHECKING:
-    from orchestra.master.backups.restic.layout import VolumeInBackup
-    from orchestra.objects.volumes.backups import SavedVolume
-
+_REPEATED_FLAGS = ("to-namespace", "to", "storage-class", "key-file")
 _VOLUME_COLUMNS = ("SERIES", "TAKEN", "NAMESPACE", "CLAIM", "SIZE")
-
-
-class LocalBackup(NamedTuple):
-    """A backup whose file is on this computer, perhaps only temporarily."""
-
-    file: Path
-    # The folder or bucket with the original file. Its restic repositories are there too, if it has any.
-    location: Location
-    # Whether the user has given the path of the file, as opposed to a folder or an S3 URL.
-    is_named_file: bool
-
-    @property
-    def address(self) -> str:
-        """The path or URL that names exactly this backup."""
-        if isinstance(self.location, Path):
-            return str(self.location / self.file.name)
-        return f"{self.location}/{self.file.name}"
 
 
 def access_flags(session: Session) -> list[str]:
@@ -50,18 +36,27 @@ def access_flags(session: Session) -> list[str]:
     return [f"--{flag.name}={getattr(session.options, flag.attribute)}" for flag in given]
 
 
+def restore_of(session: Session) -> Restore:
+    """Returns the restore that a command's flags describe. No command has all of these flags."""
+    options = vars(session.options)
+    given = (flag for flag in _REPEATED_FLAGS if flag in session.given_flags)
+    repeated = [f"--{flag}={options[flag.replace('-', '_')]}" for flag in given]
+    request = RestoreRequest(
+        namespace=session.namespace,
+        to_namespace=options.get("to_namespace", ""),
+        to_node=options.get("to", ""),
+        storage_class=options.get("storage_class", ""),
+        overwrite=options.get("overwrite", False),
+        allow_empty=options.get("allow_empty", False),
+        force=options.get("force", False),
+        timeout_seconds=options.get("timeout", 0),
+        repeated_flags=(*repeated, *access_flags(session), *session.cluster_flags),
+    )
+    return Restore(session.client, request, session)
+
+
 def _time_text(backup: Backup) -> str:
     return f"{datetime.fromtimestamp(backup.taken, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def volumes_of(file: Path) -> dict["SavedVolume", "VolumeInBackup"]:
-    """Returns the volumes that a backup's file lists. Raises: OrchestraError."""
-    from orchestra.master.backups.restic.layout import volumes_in
-    from orchestra.store.persistence.backup_archive import DataArchive
-    from orchestra.store.persistence.disk import SystemDisk
-
-    with contextlib.closing(DataArchive(SystemDisk(), file)) as archive:
-        return volumes_in(archive)
 
 
 async def print_backups(session: Session, output_format: str) -> None:
@@ -129,11 +124,15 @@ async def stored_backup(
     if not text and len(session.arguments) != 1:
         raise UsageError("exactly one FILE is required, or a folder of scheduled backups")
     text = text or session.arguments[0]
+    options = session.options
+    secrets = BackupSecrets(
+        load_password(options.password_file) if options.password_file else "", options.key_file
+    )
     is_file = text.endswith(SUFFIX) if "://" in text else not os.path.isdir(text)
     if is_file and (session.options.at or session.options.series):
         raise UsageError(f"--at and --series choose among the backups in a folder, and {text} is no folder")
     if is_file and "://" not in text:
-        yield LocalBackup(Path(text), Path(text).parent, is_named_file=True)
+        yield LocalBackup(Path(text), Path(text).parent, secrets, is_named_file=True)
         return
     name = ""
     if is_file:
@@ -143,24 +142,19 @@ async def stored_backup(
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
     name = name or await _choose_backup(session, location, text)
     async with fetched(location, name) as file:
-        yield LocalBackup(file, location, is_named_file=False)
+        yield LocalBackup(file, location, secrets, is_named_file=False)
 
 
 @contextlib.asynccontextmanager
-async def fetched(location: Location, name: str) -> AsyncIterator[Path]:
-    """Yields a backup's file, which for a bucket is a temporary copy."""
-    if isinstance(location, Path):
-        yield location / name
-        return
-    with tempfile.TemporaryDirectory() as download_dir:
-        file = Path(download_dir, name)
-        async with open_destination(location) as storage:
-            await storage.get(name, file)
-        try:
-            yield file
-        except StorageError as error:
-            # The message should name the backup's real location, and not the temporary copy.
-            raise OrchestraError(str(error).replace(download_dir, str(location))) from error
+async def local_backup(
+    session: Session, *, must_be_named: bool = False, text: str = ""
+) -> AsyncIterator[LocalBackup]:
+    """Yields the backup that `stored_backup` chooses, decrypted."""
+    async with (
+        stored_backup(session, must_be_named=must_be_named, text=text) as stored,
+        decrypted(stored) as backup,
+    ):
+        yield backup
 
 
 def _of_series(session: Session, backups: list[Backup]) -> list[Backup]:

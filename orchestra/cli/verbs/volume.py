@@ -14,8 +14,8 @@ from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
-from orchestra.cli.resources.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.cli.session import Session
+from orchestra.client.waiting.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.printers.ages import time_since_ns
@@ -67,9 +67,16 @@ def _without_kind(claim: str) -> str:
     return claim
 
 
+def _claimed_volume(session: Session, name: str) -> ClaimedVolume:
+    # Not every subcommand has these flags.
+    force = getattr(session.options, "force", False)
+    timeout = getattr(session.options, "timeout", 0)
+    return ClaimedVolume(session.client, session.namespace, name, session.print_line, force, timeout)
+
+
 async def _run_task(session: Session, name: str, verb: str, node: str = "", snapshot: str = "") -> int:
     """Requests a task and waits for its end. If the same task is already under way, it waits for that one."""
-    claim = ClaimedVolume(session, session.namespace, name)
+    claim = _claimed_volume(session, name)
     volume_name, task = await claim.request_task(verb, node, snapshot)
     if not session.options.wait:
         session.print_line(f"persistentvolumeclaim/{name}: {describe_task(task)} requested")
@@ -85,7 +92,7 @@ async def _move(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
     if not session.options.to:
         raise UsageError("--to NODE is required")
-    volume = await ClaimedVolume(session, session.namespace, claim).fetch()
+    volume = await _claimed_volume(session, claim).fetch()
     if mirrors.uses_mirror(volume):
         peer = mirrors.read_mirror(volume).peer
         if peer and session.options.to not in (volumes.node_of(volume), peer):
@@ -127,7 +134,7 @@ async def _cancel(session: Session) -> int:
         copies.task.cancelled = True
         return copies.task
 
-    target = ClaimedVolume(session, session.namespace, claim)
+    target = _claimed_volume(session, claim)
     volume_name, task = await target.update_record(change)
     if session.options.wait:
         ended = await target.follow(volume_name, task)
@@ -209,7 +216,7 @@ async def _list(session: Session) -> int:
     if claim:
         columns = ["SNAPSHOT", "NODE", "SIZE", "CHECKSUM", "AGE"]
         empty_message = f'Claim "{claim}" has no snapshots.'
-        volume = await ClaimedVolume(session, session.namespace, claim).fetch()
+        volume = await _claimed_volume(session, claim).fetch()
         rows = [_copy_row(copy) for copy in read_copies(volume).all()]
         if volumes.is_mirrored(volume):
             session.write(

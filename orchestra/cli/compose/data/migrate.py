@@ -48,9 +48,9 @@ from orchestra.cli.compose.startup import Expectations
 from orchestra.cli.compose.up import apply_with_progress, print_addresses, wait_until_started
 from orchestra.cli.local.on_demand import ensure_cluster
 from orchestra.cli.printing.sizes import size_text
-from orchestra.cli.resources.claim_filling import annotate, fill, provision
-from orchestra.cli.resources.volume_tasks import ClaimedVolume
 from orchestra.cli.session import Session
+from orchestra.client.waiting.claim_filling import annotate, fill, provision
+from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.compose.conversion import Conversion, Level, Target, convert
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.extension import EXTENSION
@@ -239,7 +239,7 @@ class _Migration:
                 raise OrchestraError("copying volumes takes an administrator's permissions") from None
         for copy in plan.copies:
             metadata = (await apply_object(client, copy.claim)).metadata
-            claim = ClaimedVolume(self._session, metadata.namespace, metadata.name)
+            claim = self._claim(metadata.namespace, metadata.name)
             # These are not applied with the claim, because the next `up` would then remove them.
             await annotate(claim, {COPIED_FROM: "", volumes.RESTORING: volumes.AWAITS_DATA})
             try:
@@ -273,9 +273,12 @@ class _Migration:
                 self._progress.say(f"Container {container.name}  {outcome}")
         self._progress.clear()
 
+    def _claim(self, namespace: str, name: str) -> ClaimedVolume:
+        return ClaimedVolume(self._session.client, namespace, name, self._session.print_line)
+
     async def _copy(self, deployed: DeployedProject, copy: VolumeCopy, state: DockerState) -> None:
         name = copy.claim.metadata.name
-        claim = ClaimedVolume(self._session, deployed.namespace, name)
+        claim = self._claim(deployed.namespace, name)
         own = [each for each in state.containers if each.project == self._project.name]
         sent = 0
 

@@ -10,11 +10,12 @@ import copy
 from collections.abc import Mapping
 
 from orchestra.base.errors import AlreadyExists, Conflict, Invalid, NotFound
-from orchestra.cli.session import Session
+from orchestra.client import Client
 from orchestra.control.controllers.network.plans.load_balancers import ingress_addresses, is_within
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.restored_state import field_managers, lasting_status
+from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.stored_objects import SavedObject
 from orchestra.objects.codec import to_json
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
@@ -29,7 +30,7 @@ _UPDATE_ATTEMPTS = 5
 
 
 async def restore_managers(
-    session: Session,
+    client: Client,
     kind: Kind,
     saved: SavedObject,
     live: SavedObject,
@@ -40,21 +41,21 @@ async def restore_managers(
     if any(each.manager == RESTORER for each in metadata.managedFields):
         entries = field_managers(saved.metadata.managedFields, metadata.managedFields, new_uids or {})
         patch = {"metadata": {"managedFields": entries}}
-        await session.client.patch(kind, metadata.namespace, metadata.name, patch, "merge")
+        await client.patch(kind, metadata.namespace, metadata.name, patch, "merge")
 
 
 class RestoredObjects:
     """The objects of one namespace during a restore. The methods raise OrchestraError."""
 
-    def __init__(self, session: Session, namespace: str) -> None:
-        self._session = session
+    def __init__(self, restore: Restore, namespace: str) -> None:
+        self._restore = restore
         self._namespace = namespace
         # The objects that exist in the cluster, by their uid in the backup.
         self.live: dict[str, SavedObject] = {}
 
     async def get(self, planned: PlannedObject) -> SavedObject:
         """Reads an object from the cluster."""
-        live: SavedObject = await self._session.client.get(
+        live: SavedObject = await self._restore.client.get(
             planned.kind, self._namespace, planned.obj.metadata.name
         )
         self.live[planned.old_uid] = live
@@ -108,7 +109,7 @@ class RestoredObjects:
 
     async def _write(self, planned: PlannedObject, obj: SavedObject) -> None:
         """Creates or updates an object. A Service gives up the addresses and ports that are refused."""
-        client = self._session.client
+        client = self._restore.client
         write = client.update if obj.metadata.resourceVersion else client.create
         given_up = set()
         while True:
@@ -122,7 +123,7 @@ class RestoredObjects:
                     raise
                 given_up.add(refused)
         for what in sorted(given_up):
-            self._session.warn(
+            self._restore.reporter.warn(
                 f"Warning: {planned.title} gets other {what}, because its own are not available"
             )
 
@@ -136,7 +137,7 @@ class RestoredObjects:
             patch = [{"op": "add", "path": "/status", "value": status}]
             # A custom kind without the subresource has got its status with the object.
             with contextlib.suppress(NotFound):
-                await self._session.client.patch(
+                await self._restore.client.patch(
                     planned.kind, self._namespace, metadata.name, patch, "json", subresource="status"
                 )
 
@@ -152,7 +153,7 @@ class RestoredObjects:
         wanted = set(ingress_addresses(saved))
         if not wanted or saved.spec.loadBalancerClass:
             return False
-        client = self._session.client
+        client = self._restore.client
         pool = parse_pool(ranges_of(await client.get(SERVICE_CIDR, "", KUBERNETES)).pool)
         taken = {
             address for each in (await client.list(SERVICE)).items for address in ingress_addresses(each)
@@ -175,10 +176,10 @@ class RestoredObjects:
                 patch = {"metadata": metadata}
                 if isinstance(planned.obj, batch.Job):
                     patch["spec"] = {"suspend": planned.obj.spec.suspend}
-                live = await self._session.client.patch(
+                live = await self._restore.client.patch(
                     planned.kind, self._namespace, live.metadata.name, patch, "merge"
                 )
-            await restore_managers(self._session, planned.kind, planned.saved, live, new_uids)
+            await restore_managers(self._restore.client, planned.kind, planned.saved, live, new_uids)
 
 
 def _copy_of(obj: SavedObject) -> SavedObject:

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.stored_backups import LocalBackup, access_flags, fetched, volumes_of
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.plan import backups_among
 from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.restoring.files import LocalBackup, fetched, volumes_of
+from orchestra.master.backups.restoring.request import Restore
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
@@ -35,9 +35,9 @@ def names_of(saved: SavedVolume, data: VolumeInBackup) -> list[str]:
     return [data.folder.title, data.folder.path, saved.claim] if data.folder else [saved.claim]
 
 
-def warn_of_flaws(session: Session, saved: SavedVolume, data: VolumeInBackup) -> None:
+def warn_of_flaws(restore: Restore, saved: SavedVolume, data: VolumeInBackup) -> None:
     for flaw in data.flaws:
-        session.warn(f"Warning: the backup of {describe(saved, data.folder)} {flaw}")
+        restore.reporter.warn(f"Warning: the backup of {describe(saved, data.folder)} {flaw}")
 
 
 async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
@@ -51,15 +51,15 @@ async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[by
 class SavedSources:
     """The sources of one backup. The methods raise OrchestraError."""
 
-    def __init__(self, session: Session, backup: LocalBackup) -> None:
-        self._session = session
+    def __init__(self, restore: Restore, backup: LocalBackup) -> None:
+        self._restore = restore
         self.backup = backup
         self.all = volumes_of(backup.file)
         self._by_earlier_name: dict[str, Mapping[SavedVolume, VolumeInBackup]] = {}
 
     async def named(self, name: str, *, is_dump: bool = False) -> list[SavedVolume]:
         """Returns the source in the command's namespace. A claim that was recreated may have several."""
-        namespace = self._session.namespace
+        namespace = self._restore.request.namespace
 
         def matches(saved: SavedVolume, data: VolumeInBackup) -> bool:
             is_candidate = saved.namespace == namespace and (saved.type == "dump") == is_dump
@@ -88,7 +88,7 @@ class SavedSources:
         """Reminds the user of the dumps, which a restore does not load."""
         for saved in chosen:
             if saved.type == "dump" and not self.all[saved].problem:
-                self._session.hint(
+                self._restore.reporter.hint(
                     f"The backup also has {describe(saved)}: `orchestra snapshot dump` prints it"
                 )
 
@@ -108,14 +108,10 @@ class SavedSources:
         return self._advice(earlier) if earlier else "No earlier backup with it was found"
 
     def _advice(self, earlier: Earlier) -> str:
-        session = self._session
         verb = "dump" if earlier.saved.type == "dump" else "restore-volumes"
         name = names_of(earlier.saved, earlier.data)[0]
         words = ["orchestra", "snapshot", verb, earlier.address, name, "-n", earlier.saved.namespace]
-        for flag in ("to-namespace", "to", "storage-class", "key-file"):
-            if flag in session.given_flags:
-                words.append(f"--{flag}={getattr(session.options, flag.replace('-', '_'))}")
-        command = shlex.join([*words, *access_flags(session), *session.cluster_flags])
+        command = shlex.join([*words, *self._restore.request.repeated_flags])
         return f"To get it from the newest earlier backup that has it, run:\n  {command}"
 
     async def _search(self, matches: Callable[[SavedVolume, VolumeInBackup], bool]) -> Earlier | None:
@@ -132,7 +128,9 @@ class SavedSources:
                 continue
             downloaded += 0 if isinstance(location, Path) else each.size
             if downloaded > _DOWNLOAD_BYTES_MAX:
-                self._session.warn(f"Warning: {each.name} and older backups are not searched: try --at")
+                self._restore.reporter.warn(
+                    f"Warning: {each.name} and older backups are not searched: try --at"
+                )
                 break
             for saved, data in (await self._sources_of(each.name)).items():
                 if not data.problem and matches(saved, data):
@@ -146,5 +144,5 @@ class SavedSources:
                 async with fetched(self.backup.location, name) as file:
                     self._by_earlier_name[name] = volumes_of(file)
             except OrchestraError as error:
-                self._session.warn(f"Warning: {error}")
+                self._restore.reporter.warn(f"Warning: {error}")
         return self._by_earlier_name[name]

@@ -8,16 +8,18 @@ import asyncio
 import secrets
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from orchestra.base.errors import Conflict, OrchestraError
-from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import watch_object_until
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import Copies, Task, read_copies, title, write_copies
 from orchestra.pb import storage
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
 
 T = TypeVar("T")
 
@@ -41,18 +43,19 @@ def describe_progress(task: Task) -> str:
 class ClaimedVolume:
     """The volume of the claim with this namespace and name. All methods raise OrchestraError."""
 
-    session: Session
+    client: "Client"
     namespace: str
     name: str
-
-    @property
-    def timeout_seconds(self) -> float:
-        """The value of --timeout, or 0 if the command has no such flag."""
-        return getattr(self.session.options, "timeout", 0)
+    # Receives a line for each stage of a task.
+    report: Callable[[str], None]
+    # Lets a task delete pods without a controller, and restore a snapshot whose checksum has changed.
+    force: bool = False
+    # How long to follow a task. 0 means no limit.
+    timeout_seconds: float = 0
 
     async def fetch(self) -> storage.PersistentVolume:
         """Fetches the claim's PersistentVolume, which must be one that Orchestra has provisioned."""
-        client = self.session.client
+        client = self.client
         claim = await client.get(PERSISTENT_VOLUME_CLAIM, self.namespace, self.name)
         if claim.spec.volumeName:
             volume: storage.PersistentVolume = await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
@@ -76,7 +79,7 @@ class ClaimedVolume:
             result = change(copies)
             write_copies(volume, copies)
             try:
-                await self.session.client.update(volume)
+                await self.client.update(volume)
             except Conflict:
                 continue
             return volume.metadata.name, result
@@ -88,10 +91,7 @@ class ClaimedVolume:
         `verb` is the type of the task, such as "move". `node` is the destination of the data, or "" for the
         volume's current node. `name` is the name of the snapshot, if the task concerns one.
         """
-        # --force lets the task delete pods that have no controller, and restore a snapshot whose files no
-        # longer match the checksum from when it was taken. Not every command has that flag.
-        force = getattr(self.session.options, "force", False)
-        requested = Task(id=secrets.token_hex(4), verb=verb, node=node, name=name, force=force)
+        requested = Task(id=secrets.token_hex(4), verb=verb, node=node, name=name, force=self.force)
 
         def change(copies: Copies) -> Task:
             if copies.task is None:
@@ -112,7 +112,6 @@ class ClaimedVolume:
         `volume` is the name of the PersistentVolume. With `quietly`, it prints a line only when a problem
         holds the task up.
         """
-        session = self.session
         printed_lines = set()
 
         def has_ended(found: storage.PersistentVolume | None) -> bool:
@@ -126,12 +125,12 @@ class ClaimedVolume:
             is_new_line = current.stage != record.ASKED and describe_progress(current) not in printed_lines
             if is_new_line and not current.cancelled and (current.problem or not quietly):
                 printed_lines.add(describe_progress(current))
-                session.print_line(describe_progress(current))
+                self.report(describe_progress(current))
             return False
 
         try:
             async with asyncio.timeout(self.timeout_seconds or None):
-                found = await watch_object_until(session.client, PERSISTENT_VOLUME, "", volume, has_ended)
+                found = await watch_object_until(self.client, PERSISTENT_VOLUME, "", volume, has_ended)
         except TimeoutError:
             raise OrchestraError(
                 f"timed out, and the {title(task)} goes on: see orchestra volume ls"

@@ -1,17 +1,16 @@
 """Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary."""
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
-from orchestra.cli.resources.claim_filling import fill
-from orchestra.cli.resources.volume_tasks import ClaimedVolume
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.restic_backups import open_repository
-from orchestra.cli.verbs.restored_objects import restore_managers
-from orchestra.cli.verbs.saved_sources import full_copy, warn_of_flaws
-from orchestra.cli.verbs.stored_backups import LocalBackup
+from orchestra.client.waiting.claim_filling import fill
+from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.master.backups import namespace_plan
 from orchestra.master.backups.restic.layout import VolumeInBackup
 from orchestra.master.backups.restored_state import volume_patch
+from orchestra.master.backups.restoring.files import LocalBackup, open_repository
+from orchestra.master.backups.restoring.objects import restore_managers
+from orchestra.master.backups.restoring.request import Restore
+from orchestra.master.backups.restoring.sources import full_copy, warn_of_flaws
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -26,39 +25,39 @@ from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 
 
-async def create_namespace(session: Session, stored: StoredObjects, old_name: str, name: str) -> bool:
+async def create_namespace(restore: Restore, stored: StoredObjects, old_name: str, name: str) -> bool:
     """Creates the namespace `name` like the backup's `old_name`, unless it exists. Returns whether it did."""
     try:
-        existing = await session.client.get(NAMESPACE, "", name)
+        existing = await restore.client.get(NAMESPACE, "", name)
     except NotFound:
         saved = stored.get(NAMESPACE, "", old_name) or core.Namespace()
         namespace = namespace_plan.without_assigned_fields(saved, "")
         namespace.metadata.name = name
-        await restore_managers(session, NAMESPACE, saved, await session.client.create(namespace))
-        session.print_line(f"namespace/{name} created")
+        await restore_managers(restore.client, NAMESPACE, saved, await restore.client.create(namespace))
+        restore.reporter.print_line(f"namespace/{name} created")
         return True
     if existing.metadata.HasField("deletionTimestamp"):
         raise OrchestraError(f'namespace "{name}" is being deleted: wait until it is gone')
     return False
 
 
-async def create_claim(session: Session, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> bool:
+async def create_claim(restore: Restore, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> bool:
     """Creates a claim that is to receive data. `claim` is the result of `without_assigned_fields`.
 
     No pod starts with the claim until `restore_data` has filled it. Returns False if it exists already.
     """
     claim.metadata.annotations[volumes.RESTORING] = volumes.AWAITS_DATA
     old_volume = stored.get(PERSISTENT_VOLUME, "", claim.spec.volumeName) if claim.spec.volumeName else None
-    namespace_plan.unbind(claim, session.options.storage_class)
+    namespace_plan.unbind(claim, restore.request.storage_class)
     name = volumes.storage_class_name_of(claim)
     try:
-        storage_class = await session.client.get(STORAGE_CLASS, "", name) if name else storage.StorageClass()
+        storage_class = await restore.client.get(STORAGE_CLASS, "", name) if name else storage.StorageClass()
     except NotFound:
         raise OrchestraError(f'this cluster has no storageclass "{name}": set --storage-class') from None
     if storage_class.provisioner != volumes.PROVISIONER:
         raise OrchestraError(f"set --storage-class to a class with the provisioner {volumes.PROVISIONER}")
     try:
-        await session.client.create(claim)
+        await restore.client.create(claim)
     except AlreadyExists:
         # A StatefulSet or a user has created the claim since the command looked for it. It may have data.
         return False
@@ -69,7 +68,7 @@ async def create_claim(session: Session, stored: StoredObjects, claim: storage.P
         and not volumes.is_mirrored_class(storage_class)
     ):
         metadata = claim.metadata
-        session.warn(
+        restore.reporter.warn(
             f"Warning: claim {metadata.namespace}/{metadata.name} was mirrored, but its class is not. "
             f"After the restore, run: orchestra volume convert -n {metadata.namespace} {metadata.name}"
         )
@@ -78,31 +77,30 @@ async def create_claim(session: Session, stored: StoredObjects, claim: storage.P
 
 async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume) -> None:
     """Gives a new claim its field managers, and a volume that replaces the saved one its settings."""
-    session = claim.session
-    live = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    live = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     is_new = bool(volumes.why_awaits_data(live))
     old_claim = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim) if is_new else None
     if old_claim is not None:
-        await restore_managers(session, PERSISTENT_VOLUME_CLAIM, old_claim, live)
+        await restore_managers(claim.client, PERSISTENT_VOLUME_CLAIM, old_claim, live)
     old_volume = stored.get(PERSISTENT_VOLUME, "", saved.volume)
     if old_volume is not None and live.spec.volumeName != saved.volume:
         patch = volume_patch(old_volume, await claim.fetch(), is_new=is_new)
-        volume = await session.client.patch(PERSISTENT_VOLUME, "", live.spec.volumeName, patch, "merge")
-        await restore_managers(session, PERSISTENT_VOLUME, old_volume, volume)
+        volume = await claim.client.patch(PERSISTENT_VOLUME, "", live.spec.volumeName, patch, "merge")
+        await restore_managers(claim.client, PERSISTENT_VOLUME, old_volume, volume)
 
 
-async def offer_volume(session: Session, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> None:
+async def offer_volume(restore: Restore, stored: StoredObjects, claim: storage.PersistentVolumeClaim) -> None:
     """Lets a claim that is about to be created have its volume again, which Orchestra has not provisioned."""
     name = claim.spec.volumeName
     reference = core.ObjectReference(namespace=claim.metadata.namespace, name=claim.metadata.name)
     try:
-        live = await session.client.get(PERSISTENT_VOLUME, "", name)
+        live = await restore.client.get(PERSISTENT_VOLUME, "", name)
     except NotFound:
-        obstacle = await _create_volume(session, stored.get(PERSISTENT_VOLUME, "", name), reference)
+        obstacle = await _create_volume(restore, stored.get(PERSISTENT_VOLUME, "", name), reference)
     else:
-        obstacle = await _free_volume(session, live, reference)
+        obstacle = await _free_volume(restore, live, reference)
     if obstacle:
-        session.warn(
+        restore.reporter.warn(
             f'Warning: backups have no data of claim "{reference.name}". It will wait for its '
             f'persistentvolume "{name}", which {obstacle}.'
         )
@@ -114,7 +112,7 @@ def _ends_with_claim(volume: storage.PersistentVolume) -> bool:
 
 
 async def _create_volume(
-    session: Session, saved: storage.PersistentVolume | None, claim: core.ObjectReference
+    restore: Restore, saved: storage.PersistentVolume | None, claim: core.ObjectReference
 ) -> str:
     # Its storage is gone, or belongs to another cluster, where this one's driver must not erase it.
     if saved is None or _ends_with_claim(saved):
@@ -122,15 +120,15 @@ async def _create_volume(
     volume = namespace_plan.without_assigned_fields(saved, "")
     assert isinstance(volume, storage.PersistentVolume)
     volume.spec.claimRef.CopyFrom(claim)
-    await restore_managers(session, PERSISTENT_VOLUME, saved, await session.client.create(volume))
-    session.print_line(
+    await restore_managers(restore.client, PERSISTENT_VOLUME, saved, await restore.client.create(volume))
+    restore.reporter.print_line(
         f"persistentvolume/{volume.metadata.name} created, with the data that its storage has now"
     )
     return ""
 
 
 async def _free_volume(
-    session: Session, volume: storage.PersistentVolume, claim: core.ObjectReference
+    restore: Restore, volume: storage.PersistentVolume, claim: core.ObjectReference
 ) -> str:
     holder = volume.spec.claimRef
     if holder.name and (holder.namespace, holder.name) != (claim.namespace, claim.name):
@@ -139,14 +137,15 @@ async def _free_volume(
         return "is being deleted"
     if holder.uid:
         patch = {"metadata": {"annotations": {CLAIM_DELETED: None}}, "spec": {"claimRef": {"uid": None}}}
-        await session.client.patch(PERSISTENT_VOLUME, "", volume.metadata.name, patch, "merge")
-        session.print_line(
+        await restore.client.patch(PERSISTENT_VOLUME, "", volume.metadata.name, patch, "merge")
+        restore.reporter.print_line(
             f"persistentvolume/{volume.metadata.name} is bound again, with the data that it has now"
         )
     return ""
 
 
 async def restore_data(
+    restore: Restore,
     claim: ClaimedVolume,
     backup: LocalBackup,
     saved: SavedVolume,
@@ -157,17 +156,16 @@ async def restore_data(
     next_state: str | None = None,
 ) -> None:
     """Fills a claim's volume with its data from a backup. `fill` describes the other arguments."""
-    session = claim.session
 
     async def send(volume: str, snapshot: str) -> None:
-        warn_of_flaws(session, saved, data)
+        warn_of_flaws(restore, saved, data)
         if data.reference is None:
-            await session.client.put_volume(volume, snapshot, full_copy(backup, saved))
+            await restore.client.put_volume(volume, snapshot, full_copy(backup, saved))
         else:
-            async with open_repository(session, backup, data.reference.repository) as repository:
+            async with open_repository(backup, data.reference.repository) as repository:
                 target = VolumeInput(volume=volume, snapshot=snapshot)
-                await repository.restore_on_node(session.client, target, data.reference)
+                await repository.restore_on_node(restore.client, target, data.reference)
 
     previous = await fill(claim, node, send, is_new=is_new, next_state=next_state)
     kept = f"; its previous data is the snapshot {previous}" if previous else ""
-    session.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")
+    restore.reporter.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")

@@ -11,8 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.resources.volume_tasks import ClaimedVolume
-from orchestra.cli.session import Session
+from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.client.waiting.watches import watch_object_until
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
@@ -29,7 +28,7 @@ async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume
 
     No pod starts with such a new volume until `fill` has filled it.
     """
-    client = claim.session.client
+    client = claim.client
     found = await client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     if found.spec.volumeName:
         return await claim.fetch()
@@ -39,7 +38,7 @@ async def provision(claim: ClaimedVolume, node: str) -> storage.PersistentVolume
         raise OrchestraError(f'its storageclass "{name}" does not have the provisioner {volumes.PROVISIONER}')
     annotations = {volumes.RESTORING: volumes.AWAITS_DATA}
     if volumes.SELECTED_NODE not in found.metadata.annotations:
-        await _check_node(claim.session, node)
+        await _check_node(claim, node)
         # The scheduler sets this annotation when it has chosen the node of the claim's first pod.
         annotations[volumes.SELECTED_NODE] = node
     await annotate(claim, annotations)
@@ -80,8 +79,7 @@ async def fill(
     claim. If the claim has waited for its data, its annotation RESTORING gets the value `next_state`, or is
     removed if that is None.
     """
-    session = claim.session
-    await _check_node(session, node)
+    await _check_node(claim, node)
     name = f"from-backup-{secrets.token_hex(4)}"
     # Masters and agents before 0.6 ignore the annotation RESTORING, so a pod may have used a new volume.
     was_unused = is_new and not await _has_scheduled_pods(claim)
@@ -102,7 +100,7 @@ async def fill(
             raise OrchestraError(ended.message)
     finally:
         await claim.update_record(lambda copies: copies.drop_snapshot(name))
-    restored = await session.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    restored = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     if volumes.why_awaits_data(restored):
         await annotate(claim, {volumes.RESTORING: next_state})
     # The controller gives this name to the snapshot with the data that it has replaced.
@@ -116,16 +114,16 @@ async def fill(
 async def annotate(claim: ClaimedVolume, annotations: Mapping[str, str | None]) -> None:
     """Sets a claim's annotations, and removes those whose value is None."""
     patch = {"metadata": {"annotations": annotations}}
-    await claim.session.client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
+    await claim.client.patch(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name, patch, "merge")
 
 
-async def _check_node(session: Session, node: str) -> None:
+async def _check_node(claim: ClaimedVolume, node: str) -> None:
     if not node:
         raise OrchestraError("no ready node can run its pods: name one with --to")
     # Fails if there is no such node.
-    await session.client.get(NODE, "", node)
+    await claim.client.get(NODE, "", node)
 
 
 async def _has_scheduled_pods(claim: ClaimedVolume) -> bool:
-    pods = (await claim.session.client.list(POD, claim.namespace)).items
+    pods = (await claim.client.list(POD, claim.namespace)).items
     return any(pod.spec.nodeName and claim.name in volumes.claim_names(pod) for pod in pods)

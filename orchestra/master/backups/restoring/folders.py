@@ -1,15 +1,15 @@
-"""Restores host folders, for `orchestra snapshot restore-volumes` and `restore-namespace`."""
+"""Restores host folders."""
 
 import asyncio
 from collections.abc import Awaitable, Sequence
 
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.restic_backups import check_restic, open_repository
-from orchestra.cli.verbs.restored_workloads import Relocation
-from orchestra.cli.verbs.saved_sources import SavedSources, full_copy, warn_of_flaws
 from orchestra.master.backups import folder_plan
 from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.restoring.files import check_restic, open_repository
+from orchestra.master.backups.restoring.request import Restore
+from orchestra.master.backups.restoring.sources import SavedSources, full_copy, warn_of_flaws
+from orchestra.master.backups.restoring.workloads import Relocation
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.pb.backups_v1_pb2 import VolumeInput
@@ -20,10 +20,10 @@ class FolderRestore:
     """The folders of one command. An error of one folder is printed and counted in `failures`."""
 
     def __init__(
-        self, session: Session, sources: SavedSources, relocation: Relocation, *, only_in_use: bool = False
+        self, restore: Restore, sources: SavedSources, relocation: Relocation, *, only_in_use: bool = False
     ) -> None:
         self._only_in_use = only_in_use
-        self._session = session
+        self._restore = restore
         self.sources = sources
         self.relocation = relocation
         self._plans: dict[SavedVolume, folder_plan.FolderPlan] = {}
@@ -37,7 +37,7 @@ class FolderRestore:
         if not folders:
             return
         if any(self.sources.all[each].reference for each in folders):
-            check_restic(self._session)
+            check_restic(self.sources.backup)
         for saved in folders:
             await self._attempt(saved, self._plan(saved))
 
@@ -50,7 +50,7 @@ class FolderRestore:
             await step
         except OrchestraError as error:
             self.failures += 1
-            self._session.warn(f"error: {self._title(saved)}: {error}")
+            self._restore.reporter.warn(f"error: {self._title(saved)}: {error}")
 
     async def _plan(self, saved: SavedVolume) -> None:
         data = self.sources.all[saved]
@@ -62,7 +62,7 @@ class FolderRestore:
             return
         current = self.relocation.live_folder(saved, data.folder)
         if current is None and self._only_in_use:
-            self._session.print_line(
+            self._restore.reporter.print_line(
                 f"{self._title(saved)} is no longer mounted: to get it back, name it here"
             )
             return
@@ -76,17 +76,17 @@ class FolderRestore:
         """Restores the folders whose data is lost, or with `overwrite` all."""
         for saved, data in self._data.items():
             if saved in self._plans or data.folder is None:
-                await self._attempt(saved, self._restore(saved, overwrite, allows_missing))
+                await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
 
-    async def _restore(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
-        session = self._session
+    async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
+        restore = self._restore
         data = self.sources.all[saved]
         plan = self._plans.get(saved)
         if plan and not overwrite:
-            found = await session.client.has_folder(plan.target)
+            found = await restore.client.has_folder(plan.target)
             if found.has_data and (plan.target.was_empty or not found.is_empty) and await self._is_own(plan):
                 place = f"{plan.target.path} on node {plan.target.nodes[0]}"
-                session.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
+                restore.reporter.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
                 self._note_restored(saved)
                 return
         if plan is None or data.problem:
@@ -94,20 +94,20 @@ class FolderRestore:
             # Without a plan, no backup has the folder, and it may well be intact.
             if not allows_missing and not (plan is None and self._only_in_use):
                 raise OrchestraError(lack)
-            session.warn(f"Warning: {self._title(saved)}: {lack}")
+            restore.reporter.warn(f"Warning: {self._title(saved)}: {lack}")
             return
-        warn_of_flaws(session, saved, data)
+        warn_of_flaws(restore, saved, data)
         try:
-            async with asyncio.timeout(session.options.timeout or None):
+            async with asyncio.timeout(restore.request.timeout_seconds or None):
                 result = await self._send(saved, data, plan.target)
         except TimeoutError:
             raise OrchestraError("its restore took longer than --timeout, and was stopped") from None
         place = f"{result.host_folder.path} on node {result.host_folder.nodes[0]}"
         kept = f"; its previous data is {result.set_aside}" if result.set_aside else ""
-        session.print_line(f"{self._title(saved)} is restored at {place}{kept}")
+        restore.reporter.print_line(f"{self._title(saved)} is restored at {place}{kept}")
         self._note_restored(saved)
         if data.folder and data.folder.is_volume and (plan.lost_nodes or plan.old_paths):
-            session.warn(f"Warning: claim {data.folder.title} needs a PersistentVolume for {place}")
+            restore.reporter.warn(f"Warning: claim {data.folder.title} needs a PersistentVolume for {place}")
 
     async def _is_own(self, plan: folder_plan.FolderPlan) -> bool:
         """Whether the files at a folder's place count as its data. Raises: OrchestraError.
@@ -117,14 +117,14 @@ class FolderRestore:
         target = plan.target
         if (
             not plan.lost_nodes
-            or self._session.options.to
+            or self._restore.request.to_node
             or target.is_read_only
             or not is_within(target.title, ".")
         ):
             return True
         try:
             # Without approval, a node accepts only a folder that was restored there, or mounted.
-            await self._session.client.has_folder(
+            await self._restore.client.has_folder(
                 HostFolder(namespace=target.namespace, path=target.path, nodes=target.nodes)
             )
         except BadRequest:
@@ -136,14 +136,14 @@ class FolderRestore:
         return True
 
     async def _send(self, saved: SavedVolume, data: VolumeInBackup, folder: HostFolder) -> CopyResult:
-        session = self._session
+        restore = self._restore
         backup = self.sources.backup
-        target = VolumeInput(host_folder=folder, restores_folder=True, force=session.options.force)
+        target = VolumeInput(host_folder=folder, restores_folder=True, force=restore.request.force)
         target.host_folder.size = data.size
         if data.reference is None:
-            return await session.client.put_folder(target, full_copy(backup, saved))
-        async with open_repository(session, backup, data.reference.repository) as repository:
-            return await repository.restore_on_node(session.client, target, data.reference)
+            return await restore.client.put_folder(target, full_copy(backup, saved))
+        async with open_repository(backup, data.reference.repository) as repository:
+            return await repository.restore_on_node(restore.client, target, data.reference)
 
     def expect_all(self) -> None:
         """Tells the relocation of all planned folders, before they are restored."""

@@ -7,10 +7,7 @@ from contextlib import suppress
 from typing import Self, cast
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
-from orchestra.cli.resources.volume_tasks import ClaimedVolume
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.restored_objects import restore_managers
-from orchestra.cli.verbs.saved_sources import SavedSources
+from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import (
     NodeData,
     is_public,
@@ -20,6 +17,9 @@ from orchestra.master.backups import folder_plan
 from orchestra.master.backups.folder_plan import FolderPlan, Move
 from orchestra.master.backups.namespace_copy import pod_spec_of
 from orchestra.master.backups.namespace_plan import without_assigned_fields
+from orchestra.master.backups.restoring.objects import restore_managers
+from orchestra.master.backups.restoring.request import Restore
+from orchestra.master.backups.restoring.sources import SavedSources
 from orchestra.master.backups.stored_objects import SavedObject, StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
@@ -52,8 +52,8 @@ from orchestra.pb.copies_v1_pb2 import HostFolder
 _DELETION_ROUNDS = 10
 
 
-async def _list(session: Session, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
-    return (await session.client.list(kind, "", labels=INVENTORY_LABELS.get(kind.resource, ""))).items
+async def _list(restore: Restore, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
+    return (await restore.client.list(kind, "", labels=INVENTORY_LABELS.get(kind.resource, ""))).items
 
 
 def _readable(stored: StoredObjects, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
@@ -68,9 +68,9 @@ class Relocation:
     """The places of all data during one command. The methods raise OrchestraError."""
 
     def __init__(
-        self, session: Session, sources: SavedSources, live: Mapping[str, Sequence[ApiObject]]
+        self, restore: Restore, sources: SavedSources, live: Mapping[str, Sequence[ApiObject]]
     ) -> None:
-        self._session = session
+        self._restore = restore
         self._sources = sources
         self._live = live
         self.nodes = self._of_kind(NODE)
@@ -85,10 +85,10 @@ class Relocation:
         self._plans: dict[SavedVolume, FolderPlan] = {}
 
     @classmethod
-    async def survey(cls, session: Session, sources: SavedSources, stored: StoredObjects, old: str) -> Self:
+    async def survey(cls, restore: Restore, sources: SavedSources, stored: StoredObjects, old: str) -> Self:
         """`old` is a namespace of the backup whose claims and workloads the cluster may lack, or ""."""
         relocation = cls(
-            session, sources, {kind.resource: await _list(session, kind) for kind in INVENTORY_KINDS}
+            restore, sources, {kind.resource: await _list(restore, kind) for kind in INVENTORY_KINDS}
         )
         relocation._place(stored, old)
         return relocation
@@ -97,7 +97,7 @@ class Relocation:
         return cast("Sequence[ObjectT]", self._live[kind.resource])
 
     def namespace_for(self, old: str) -> str:
-        return self._session.options.to_namespace or old
+        return self._restore.request.to_namespace or old
 
     def _place(self, stored: StoredObjects, old: str) -> None:
         bound = {each.spec.volumeName for each in self._of_kind(PERSISTENT_VOLUME_CLAIM)}
@@ -128,7 +128,7 @@ class Relocation:
         data |= self._in_backup
         data |= folder_plan.other_paths(pods, data, self._existing)
         self._were_public = {each.metadata.name for each in _readable(stored, NODE) if is_public(each)}
-        self._places = new_nodes(data, self.nodes, pods, self._were_public, self._session.options.to)
+        self._places = new_nodes(data, self.nodes, pods, self._were_public, self._restore.request.to_node)
 
     def _add_claim(self, namespace: str, volume: storage.PersistentVolume) -> None:
         name = volume.spec.claimRef.name
@@ -167,19 +167,23 @@ class Relocation:
     def node_for_claim(self, saved: SavedVolume) -> str:
         """Returns "" if no node fits."""
         data = self._claims.get((self.namespace_for(saved.namespace), saved.claim))
-        return self._session.options.to or (self._places[data] if data else "")
+        return self._restore.request.to_node or (self._places[data] if data else "")
 
     async def node_for_volume(self, claim: ClaimedVolume, saved: SavedVolume) -> str:
         """Like `node_for_claim`, for a claim that has a volume by now. That stays on its node if it can."""
         node = volumes.node_of(await claim.fetch())
-        return node if node in self._existing and not self._session.options.to else self.node_for_claim(saved)
+        return (
+            node
+            if node in self._existing and not self._restore.request.to_node
+            else self.node_for_claim(saved)
+        )
 
     def node_for_folder(self, saved: SavedVolume, folder: HostFolder) -> str:
         """Returns the node that takes the place of the one on which a folder was saved, or ""."""
         # Tenants can forge the loss of a folder's present node, but not of the one in the backup.
         is_lost = self._existing.isdisjoint(folder.nodes)
         chosen = self._places.get(self._of_saved_folder(saved, folder), "") if is_lost else ""
-        return self._session.options.to or chosen
+        return self._restore.request.to_node or chosen
 
     def add_claim(self, saved: SavedVolume) -> None:
         """Notes that a claim has its data."""
@@ -198,8 +202,8 @@ class Relocation:
         self._places[data] = node
         was_private = data.node not in self._existing and data.node not in self._were_public
         is_exposed = any(each.metadata.name == node and is_public(each) for each in self.nodes)
-        if was_private and is_exposed and not self._session.options.to:
-            self._session.warn(
+        if was_private and is_exposed and not self._restore.request.to_node:
+            self._restore.reporter.warn(
                 f"Warning: {data.claim or data.path} in namespace {data.namespace} was on a private node, "
                 f"and is on the public node {node} now: no private node suits its pods"
             )
@@ -211,7 +215,7 @@ class Relocation:
             self._existing,
             restored=self._restored,
             in_backup=self._in_backup,
-            allows_empty=self._session.options.allow_empty,
+            allows_empty=self._restore.request.allow_empty,
         )
 
     def relocate(self, objects: Sequence[SavedObject], *, only_restored: bool = False) -> None:
@@ -235,7 +239,7 @@ class Relocation:
         if move.is_possible:
             if move.unsaved:
                 paths = ", ".join(move.unsaved)
-                self._session.warn(
+                self._restore.reporter.warn(
                     f"Warning: the backup lacks {paths}: {name} gets what node {move.node} has there"
                 )
             return
@@ -249,25 +253,25 @@ class Relocation:
             )
         else:
             todo = f"no ready node can run its pods. Name one with `{command} --to NODE`"
-        self._session.warn(f"Warning: {name} still waits for a lost node: {todo}")
+        self._restore.reporter.warn(f"Warning: {name} still waits for a lost node: {todo}")
 
     async def move_workloads(self, *, only_restored: bool) -> None:
         """Moves the cluster's workloads from lost nodes to their restored data."""
         kinds: tuple[Kind, ...] = (*WORKLOAD_KINDS, CONFIG_MAP)
         # With --to-namespace, the objects there that mount the original path are left alone.
         self._plans = {saved: plan for saved, plan in self._plans.items() if plan.lost_nodes}
-        old = [each for kind in kinds for each in await _list(self._session, kind)]
+        old = [each for kind in kinds for each in await _list(self._restore, kind)]
         new = copy.deepcopy(old)
         self.relocate(new, only_restored=only_restored)
         changed = [after for before, after in zip(old, new, strict=True) if after != before]
         for obj in changed:
             await self._replace(obj)
             if nodes := named_nodes(pod_spec_of(obj)):
-                self._session.print_line(f"{_title(obj)} moves to node {min(nodes)}")
+                self._restore.reporter.print_line(f"{_title(obj)} moves to node {min(nodes)}")
         await self._delete_stranded_pods({each.metadata.namespace for each in changed})
 
     async def _replace(self, obj: ApiObject) -> None:
-        client = self._session.client
+        client = self._restore.client
         metadata = obj.metadata
         if not isinstance(obj, batch.Job):
             # Controllers keep changing the status.
@@ -277,11 +281,11 @@ class Relocation:
             # A Job's template is immutable.
             await client.delete(JOB, metadata.namespace, metadata.name, uid=metadata.uid)
             created = await client.create(without_assigned_fields(obj, metadata.namespace))
-            await restore_managers(self._session, JOB, obj, created)
+            await restore_managers(self._restore.client, JOB, obj, created)
 
     async def _delete_stranded_pods(self, changed_namespaces: set[str]) -> None:
         """Deletes the pods that would keep their successors from starting with the restored data."""
-        client = self._session.client
+        client = self._restore.client
         namespaces = changed_namespaces | {each.namespace for each in self._restored}
         # A controller that has not seen its new template yet creates such a pod again.
         for _ in range(_DELETION_ROUNDS):

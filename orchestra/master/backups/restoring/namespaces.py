@@ -1,4 +1,4 @@
-"""Implements `orchestra snapshot restore-namespace`, which restores one namespace into a running cluster.
+"""Restores one namespace into a running cluster.
 
 It creates the objects that start no pods, then the claims with their data, and then the workloads. It deletes
 nothing, and changes existing objects only with --overwrite. After a failure, the same command continues.
@@ -10,19 +10,17 @@ from collections.abc import Awaitable, Iterable, Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.versions import release_of
-from orchestra.cli.resources.claim_filling import provision
-from orchestra.cli.resources.volume_tasks import ClaimedVolume
-from orchestra.cli.session import Session
-from orchestra.cli.verbs import restored_claims
-from orchestra.cli.verbs.restic_backups import check_restic
-from orchestra.cli.verbs.restored_folders import FolderRestore
-from orchestra.cli.verbs.restored_objects import RestoredObjects, restore_managers
-from orchestra.cli.verbs.restored_workloads import Relocation
-from orchestra.cli.verbs.saved_sources import SavedSources
-from orchestra.cli.verbs.stored_backups import LocalBackup
-from orchestra.cli.verbs.volume_backups import stored_objects
+from orchestra.client.waiting.claim_filling import provision
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
+from orchestra.master.backups.restoring import claims as restored_claims
+from orchestra.master.backups.restoring.files import LocalBackup, check_restic
+from orchestra.master.backups.restoring.folders import FolderRestore
+from orchestra.master.backups.restoring.objects import RestoredObjects, restore_managers
+from orchestra.master.backups.restoring.request import Restore
+from orchestra.master.backups.restoring.sources import SavedSources
+from orchestra.master.backups.restoring.volumes import stored_objects
+from orchestra.master.backups.restoring.workloads import Relocation
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import place_of
@@ -38,6 +36,7 @@ from orchestra.objects.kinds import (
     SERVICE_CIDR,
     Kind,
 )
+from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.network.ranges import KUBERNETES, service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import OPTED_OUT, SavedVolume, choice_of, settings_of
@@ -45,39 +44,39 @@ from orchestra.pb import core, storage
 from orchestra.store.replication.backups.backup import check_backup
 
 
-async def restore_namespace(session: Session, backup: LocalBackup, old_name: str) -> int:
+async def restore_namespace(restore: Restore, backup: LocalBackup, old_name: str) -> int:
     """Restores the backup's namespace `old_name`, and returns the exit code. Raises: OrchestraError."""
     # Reads the whole file, and raises if it is damaged.
     await asyncio.to_thread(check_backup, backup.file)
-    stored = await stored_objects(session, backup, with_secrets=True)
+    stored = await stored_objects(backup, with_secrets=True)
     if stored.get(NAMESPACE, "", old_name) is None:
         names = ", ".join(each.metadata.name for each in stored.of_kind(NAMESPACE))
         raise OrchestraError(f'this backup holds no namespace "{old_name}", but {names}')
-    name = session.options.to_namespace or old_name
-    sources = SavedSources(session, backup)
+    name = restore.request.to_namespace or old_name
+    sources = SavedSources(restore, backup)
     own_sources = [each for each in sources.all if each.namespace == old_name]
-    relocation = await Relocation.survey(session, sources, stored, old_name)
-    await _check_exposure_is_kept(session, relocation.nodes)
-    folders = FolderRestore(session, sources, relocation)
+    relocation = await Relocation.survey(restore, sources, stored, old_name)
+    await _check_exposure_is_kept(restore, relocation.nodes)
+    folders = FolderRestore(restore, sources, relocation)
     await folders.plan(own_sources)
     if folders.failures:
         return 1
     sources.mention_dumps(own_sources)
     target = plan.Target(
         name,
-        is_beside_original=name != old_name and await _exists(session, NAMESPACE, old_name),
+        is_beside_original=name != old_name and await _exists(restore, NAMESPACE, old_name),
         nodes={each.metadata.name for each in relocation.nodes},
-        service_networks=service_networks((await session.client.list(SERVICE_CIDR)).items),
+        service_networks=service_networks((await restore.client.list(SERVICE_CIDR)).items),
         copied_paths=folders.old_paths(),
         default_scope=_default_scope(stored),
     )
-    return await _NamespaceRestore(session, folders, stored, old_name, target).run()
+    return await _NamespaceRestore(restore, folders, stored, old_name, target).run()
 
 
-async def _check_exposure_is_kept(session: Session, nodes: Iterable[core.Node]) -> None:
+async def _check_exposure_is_kept(restore: Restore, nodes: Iterable[core.Node]) -> None:
     """Raises OrchestraError if the master would give the restored objects the scope of new ones."""
     if any(place_of(node, is_alone=False).is_public for node in nodes):
-        version = (await session.client.version()).version
+        version = (await restore.client.version()).version
         if release_of(version) < (0, 8):
             raise OrchestraError(
                 f"the master has version {version}, and would publish what it restores on the public nodes: "
@@ -93,9 +92,9 @@ def _default_scope(stored: StoredObjects) -> str:
     return scope_of_cluster([place_of(node, is_alone=False) for node in stored.of_kind(NODE)])
 
 
-async def _exists(session: Session, kind: Kind, name: str) -> bool:
+async def _exists(restore: Restore, kind: Kind, name: str) -> bool:
     try:
-        await session.client.get(kind, "", name)
+        await restore.client.get(kind, "", name)
     except NotFound:
         return False
     return True
@@ -106,13 +105,13 @@ class _NamespaceRestore:
 
     def __init__(
         self,
-        session: Session,
+        restore: Restore,
         folders: FolderRestore,
         stored: StoredObjects,
         old_name: str,
         target: plan.Target,
     ) -> None:
-        self._session = session
+        self._restore = restore
         self._folders = folders
         self._sources = folders.sources
         self._backup = folders.sources.backup
@@ -122,7 +121,7 @@ class _NamespaceRestore:
         self._planned, self._warnings = plan.plan_namespace(stored.in_namespace(old_name), target)
         self._relocation = folders.relocation
         self._volumes = self._sources.all
-        self._objects = RestoredObjects(session, self._name)
+        self._objects = RestoredObjects(restore, self._name)
         self._is_new_namespace = False
         self._failures = 0
         self._failed_uids: set[str] = set()
@@ -130,7 +129,7 @@ class _NamespaceRestore:
         self._kept = 0
 
     async def run(self) -> int:
-        session = self._session
+        restore = self._restore
         claims = [each for each in self._planned if isinstance(each.obj, storage.PersistentVolumeClaim)]
         with_data = await self._claims_with_data(claims)
         folders = self._folders
@@ -140,7 +139,7 @@ class _NamespaceRestore:
         self._relocation.relocate([each.obj for each in self._planned])
         others = [each for each in self._planned if each.old_uid not in with_data]
         self._is_new_namespace = await restored_claims.create_namespace(
-            session, self._stored, self._old_name, self._name
+            restore, self._stored, self._old_name, self._name
         )
         await self._create_definitions()
         for each in self._planned:
@@ -156,9 +155,11 @@ class _NamespaceRestore:
         for each in claims:
             if saved := with_data.get(each.old_uid):
                 await self._attempt(each, self._restore_claim(each, saved))
-        await folders.restore(overwrite=session.options.overwrite, allows_missing=session.options.allow_empty)
+        await folders.restore(overwrite=restore.request.overwrite, allows_missing=restore.request.allow_empty)
         if self._failures > failures_before or folders.failures:
-            session.warn("error: no workload is created while data is missing: fix this, and run it again")
+            restore.reporter.warn(
+                "error: no workload is created while data is missing: fix this, and run it again"
+            )
             return 1
         for each in late:
             await self._attempt(each, self._restore_object(each))
@@ -166,9 +167,9 @@ class _NamespaceRestore:
             if each.old_uid not in self._failed_uids:
                 await self._attempt(each, self._objects.finish(each))
         for warning in (*self._warnings, *await self._missing_cluster_objects()):
-            session.warn(f"Warning: {warning}")
-        if self._kept and not session.options.overwrite:
-            session.print_line(
+            restore.reporter.warn(f"Warning: {warning}")
+        if self._kept and not restore.request.overwrite:
+            restore.reporter.print_line(
                 "Objects and claims that exist are kept as they are. --overwrite replaces them."
             )
         return 1 if self._failures else 0
@@ -179,14 +180,14 @@ class _NamespaceRestore:
         except OrchestraError as error:
             self._failures += 1
             self._failed_uids.add(planned.old_uid)
-            self._session.warn(f"error: {planned.title}: {error}")
+            self._restore.reporter.warn(f"error: {planned.title}: {error}")
 
     async def _claims_with_data(self, claims: Sequence[PlannedObject]) -> dict[str, SavedVolume]:
         """Returns the volumes of the claims whose data the backup has, by the claims' uids in the backup.
 
         It prepares the other claims for creation. Raises: OrchestraError if data is missing.
         """
-        options = self._session.options
+        request = self._restore.request
         found = {}
         for each in claims:
             claim = each.obj
@@ -197,20 +198,22 @@ class _NamespaceRestore:
             if data is not None and not data.problem:
                 found[each.old_uid] = saved
                 if data.reference:
-                    check_restic(self._session)
+                    check_restic(self._backup)
             elif volume is not None and volumes.is_provisioned(volume):
                 if (
                     data is None
                     and choice_of(settings_of(claim.metadata) | settings_of(volume.metadata)) is False
                 ):
-                    self._session.warn(f'Warning: claim "{saved.claim}" gets no data, because {OPTED_OUT}')
-                elif not options.allow_empty:
+                    self._restore.reporter.warn(
+                        f'Warning: claim "{saved.claim}" gets no data, because {OPTED_OUT}'
+                    )
+                elif not request.allow_empty:
                     why = data.problem if data else "it was taken without volumes"
                     raise OrchestraError(
                         f'the backup lacks the data of claim "{saved.claim}": {why}. Choose another backup '
                         f"with --at, or set --allow-empty. {await self._sources.advice(saved)}"
                     )
-                plan.unbind(claim, options.storage_class)
+                plan.unbind(claim, request.storage_class)
                 if volume.spec.persistentVolumeReclaimPolicy == "Retain":
                     self._warnings.append(
                         f'the empty volume of claim "{saved.claim}" gets the reclaim policy of its class. '
@@ -223,11 +226,15 @@ class _NamespaceRestore:
         for name in sorted({each.kind.resource for each in self._planned if not each.kind.is_built_in}):
             # The kinds that Orchestra bundles, such as those of the Gateway API, have no stored definition.
             definition = self._stored.get(CUSTOM_RESOURCE_DEFINITION, "", name)
-            served = {each.resource for each in await self._session.custom_kinds()}
+            served = {
+                CustomKind(each).resource for each in await self._restore.client.kinds(only_custom=True)
+            }
             if definition is not None and name not in served:
-                created = await self._session.client.create(plan.without_assigned_fields(definition, ""))
-                await restore_managers(self._session, CUSTOM_RESOURCE_DEFINITION, definition, created)
-                self._session.print_line(f"customresourcedefinition.apiextensions.k8s.io/{name} created")
+                created = await self._restore.client.create(plan.without_assigned_fields(definition, ""))
+                await restore_managers(self._restore.client, CUSTOM_RESOURCE_DEFINITION, definition, created)
+                self._restore.reporter.print_line(
+                    f"customresourcedefinition.apiextensions.k8s.io/{name} created"
+                )
 
     async def _missing_cluster_objects(self) -> list[str]:
         """Returns a warning for each cluster-scoped object that the namespace had, and now lacks."""
@@ -239,7 +246,7 @@ class _NamespaceRestore:
         missing = [
             plan.title_of(kind, name)
             for kind, name in used
-            if self._stored.get(kind, "", name) is not None and not await _exists(self._session, kind, name)
+            if self._stored.get(kind, "", name) is not None and not await _exists(self._restore, kind, name)
         ]
         return [f"the namespace uses {each}, which this cluster lacks: create it" for each in sorted(missing)]
 
@@ -255,21 +262,21 @@ class _NamespaceRestore:
 
     async def _restore_object(self, planned: PlannedObject) -> None:
         """Creates an object, or with --overwrite updates the one that exists."""
-        session = self._session
+        restore = self._restore
         is_missing = planned.old_uid not in self._objects.live
         if (
             is_missing
             and isinstance(planned.obj, storage.PersistentVolumeClaim)
             and planned.obj.spec.volumeName
         ):
-            await restored_claims.offer_volume(session, self._stored, planned.obj)
+            await restored_claims.offer_volume(restore, self._stored, planned.obj)
         # A controller gives each new namespace the ServiceAccount `default`, which has none of the settings.
         is_placeholder = self._is_new_namespace and planned.kind is SERVICE_ACCOUNT
         if is_missing and await self._objects.create(planned):
-            session.print_line(f"{planned.title} created")
-        elif planned.can_be_overwritten and (session.options.overwrite or is_placeholder):
+            restore.reporter.print_line(f"{planned.title} created")
+        elif planned.can_be_overwritten and (restore.request.overwrite or is_placeholder):
             await self._objects.overwrite(planned)
-            session.print_line(f"{planned.title} {'created' if is_placeholder else 'replaced'}")
+            restore.reporter.print_line(f"{planned.title} {'created' if is_placeholder else 'replaced'}")
         else:
             await self._objects.get(planned)
             self._keep(planned)
@@ -277,19 +284,19 @@ class _NamespaceRestore:
 
     def _keep(self, planned: PlannedObject) -> None:
         self._kept += 1
-        self._session.print_line(f"{planned.title} exists, and is kept")
+        self._restore.reporter.print_line(f"{planned.title} exists, and is kept")
 
     async def _restore_claim(self, planned: PlannedObject, saved: SavedVolume) -> None:
-        session = self._session
-        claim = ClaimedVolume(session, self._name, saved.claim)
+        restore = self._restore
+        claim = restore.claim(self._name, saved.claim)
         assert isinstance(planned.obj, storage.PersistentVolumeClaim)
         is_new = False
         if planned.old_uid not in self._objects.live:
-            is_new = await restored_claims.create_claim(session, self._stored, planned.obj)
+            is_new = await restored_claims.create_claim(restore, self._stored, planned.obj)
         # Read the claim again: the claims before this one may have taken hours.
         live = await self._objects.get(planned)
         is_unfinished = live.metadata.annotations.get(RESTORING) == AWAITS_DATA
-        if not is_unfinished and not session.options.overwrite:
+        if not is_unfinished and not restore.request.overwrite:
             self._keep(planned)
             return
         await provision(claim, self._relocation.node_for_claim(saved))
@@ -298,5 +305,5 @@ class _NamespaceRestore:
         data = self._volumes[saved]
         next_state = AWAITS_OWNERS if planned.owners else None
         await restored_claims.restore_data(
-            claim, self._backup, saved, data, node, is_new=is_new, next_state=next_state
+            restore, claim, self._backup, saved, data, node, is_new=is_new, next_state=next_state
         )

@@ -1,22 +1,22 @@
-"""Opens a backup's file, keys and restic repositories with --password-file or --key-file."""
+"""Fetches a backup's file, and opens it, its keys and its restic repositories."""
 
 import contextlib
+import math
 import shutil
 import tempfile
 from collections.abc import AsyncIterator
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.restic.locating import require_restic
-from orchestra.cli.printing.sizes import size_text
-from orchestra.cli.session import Session
-from orchestra.cli.verbs.stored_backups import LocalBackup, stored_backup
 from orchestra.master.backups import encryption
-from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.restic import layout
+from orchestra.master.backups.settings import Location
+from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
@@ -28,23 +28,61 @@ if TYPE_CHECKING:
 _SET_A_FLAG = "set --password-file to a copy of the masters' --backup-password-file, or set --key-file"
 
 
+@dataclass(frozen=True, slots=True)
+class BackupSecrets:
+    """What opens a backup. Either may be ""."""
+
+    password: str = field(default="", repr=False)
+    # The path of a file with the cluster's keys.
+    key_file: str = ""
+
+
+class LocalBackup(NamedTuple):
+    """A backup whose file is on this computer, perhaps only temporarily."""
+
+    file: Path
+    # The folder or bucket with the original file. Its restic repositories are there too, if it has any.
+    location: Location
+    secrets: BackupSecrets
+    # Whether the user has given the path of the file, as opposed to a folder or an S3 URL.
+    is_named_file: bool
+
+    @property
+    def address(self) -> str:
+        """The path or URL that names exactly this backup."""
+        if isinstance(self.location, Path):
+            return str(self.location / self.file.name)
+        return f"{self.location}/{self.file.name}"
+
+
+def volumes_of(file: Path) -> dict[SavedVolume, layout.VolumeInBackup]:
+    """Returns the volumes that a backup's file lists. Raises: OrchestraError."""
+    with contextlib.closing(DataArchive(SystemDisk(), file)) as archive:
+        return layout.volumes_in(archive)
+
+
 @contextlib.asynccontextmanager
-async def local_backup(
-    session: Session, *, must_be_named: bool = False, text: str = ""
-) -> AsyncIterator[LocalBackup]:
-    """Yields the backup that `stored_backup` chooses, decrypted."""
-    async with (
-        stored_backup(session, must_be_named=must_be_named, text=text) as stored,
-        decrypted(session, stored) as backup,
-    ):
-        yield backup
+async def fetched(location: Location, name: str) -> AsyncIterator[Path]:
+    """Yields a backup's file, which for a bucket is a temporary copy."""
+    if isinstance(location, Path):
+        yield location / name
+        return
+    with tempfile.TemporaryDirectory() as download_dir:
+        file = Path(download_dir, name)
+        async with open_destination(location) as storage:
+            await storage.get(name, file)
+        try:
+            yield file
+        except StorageError as error:
+            # The message should name the backup's real location, and not the temporary copy.
+            raise OrchestraError(str(error).replace(download_dir, str(location))) from error
 
 
-def is_locked(session: Session, backup: LocalBackup) -> bool:
+def is_locked(backup: LocalBackup) -> bool:
     """Whether a backup is encrypted, and the user has given neither a password nor keys."""
     has_keys_beside = backup.is_named_file and Path(f"{backup.address}.keys").exists()
-    options = session.options
-    return _is_encrypted(backup) and not (options.password_file or options.key_file or has_keys_beside)
+    secrets = backup.secrets
+    return _is_encrypted(backup) and not (secrets.password or secrets.key_file or has_keys_beside)
 
 
 def _is_encrypted(backup: LocalBackup) -> bool:
@@ -55,19 +93,19 @@ def _is_encrypted(backup: LocalBackup) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def decrypted(session: Session, backup: LocalBackup) -> AsyncIterator[LocalBackup]:
+async def decrypted(backup: LocalBackup) -> AsyncIterator[LocalBackup]:
     """Yields a plain backup as it is, and an encrypted one as a private temporary file."""
     if not _is_encrypted(backup):
         yield backup
         return
-    key = await _file_key(session, backup)
+    key = await _file_key(backup)
     with tempfile.TemporaryDirectory() as folder:
         is_download = not isinstance(backup.location, Path)
         plain = backup.file if is_download else Path(folder, backup.file.name)
         size = backup.file.stat().st_size
         if not is_download and shutil.disk_usage(folder).free < size:
             raise OrchestraError(
-                f"{tempfile.gettempdir()} has no room for the decrypted backup ({size_text(size)}): "
+                f"{tempfile.gettempdir()} has no room for the decrypted backup ({math.ceil(size / 1e6)} MB): "
                 "set $TMPDIR to another folder"
             )
         try:
@@ -78,11 +116,11 @@ async def decrypted(session: Session, backup: LocalBackup) -> AsyncIterator[Loca
         yield backup._replace(file=plain)
 
 
-async def _file_key(session: Session, backup: LocalBackup) -> bytes:
-    options = session.options
-    if is_locked(session, backup):
+async def _file_key(backup: LocalBackup) -> bytes:
+    secrets = backup.secrets
+    if is_locked(backup):
         raise UsageError(f"the backup is encrypted: {_SET_A_FLAG}")
-    password = load_password(options.password_file) if options.password_file else ""
+    password = secrets.password
     if key := encryption.file_key(backup.file, password):
         return key
     # The password may have changed since the backup. It then opens the repository with the cluster's keys.
@@ -91,36 +129,36 @@ async def _file_key(session: Session, backup: LocalBackup) -> bytes:
         "set --key-file"
     )
     try:
-        async with key_file_of(session, backup) as key_file:
+        async with key_file_of(backup) as key_file:
             keys = load_keys(key_file, "name another --key-file") if key_file else None
     except OrchestraError as error:
-        if options.key_file or not password:
+        if secrets.key_file or not password:
             raise
         raise OrchestraError(f"{refusal} ({error})") from error
     if key := encryption.file_key(backup.file, secret_keys=keys.keyring.secret_keys if keys else ()):
         return key
-    if options.key_file or not password:
+    if secrets.key_file or not password:
         problem = "has older keys, or another cluster's" if keys else "does not exist"
         refusal = f"the backup is encrypted, and {key_file} {problem}: {_SET_A_FLAG} to the newest keys"
     raise OrchestraError(refusal)
 
 
-def check_restic(session: Session) -> tuple[str, str]:
+def check_restic(backup: LocalBackup) -> tuple[str, str]:
     """Returns the path of restic and the password. Raises: OrchestraError if either is missing."""
-    if not session.options.password_file:
+    if not backup.secrets.password:
         raise UsageError(
             "this backup's volumes are encrypted: set --password-file to a file with its password"
         )
-    return require_restic("this computer"), load_password(session.options.password_file)
+    return require_restic("this computer"), backup.secrets.password
 
 
 @contextlib.asynccontextmanager
-async def open_repository(session: Session, backup: LocalBackup, path: str) -> AsyncIterator["Repository"]:
+async def open_repository(backup: LocalBackup, path: str) -> AsyncIterator["Repository"]:
     """Yields the repository that is at `path` in the backup's folder or bucket. Raises: OrchestraError."""
     from orchestra.master.backups.job import Traffic
     from orchestra.master.backups.restic.repository import Repository
 
-    program, password = check_restic(session)
+    program, password = check_restic(backup)
     async with open_destination(backup.location) as destination:
         repository = Repository(destination, path, program, password, Traffic())
         if not await repository.exists():
@@ -129,25 +167,25 @@ async def open_repository(session: Session, backup: LocalBackup, path: str) -> A
 
 
 @contextlib.asynccontextmanager
-async def key_file_of(session: Session, backup: LocalBackup) -> AsyncIterator[Path | None]:
+async def key_file_of(backup: LocalBackup) -> AsyncIterator[Path | None]:
     """Yields the file with the keys that decrypt a backup's Secrets, or None if the user has named none.
 
     That is --key-file, or else a temporary file with the keys that --password-file opens. Without these
     flags it is FILE.keys, if the user has named the backup's file, and not a folder or an S3 URL.
     """
-    options = session.options
-    if options.key_file:
-        yield Path(options.key_file)
+    secrets = backup.secrets
+    if secrets.key_file:
+        yield Path(secrets.key_file)
         return
     with contextlib.closing(DataArchive(SystemDisk(), backup.file)) as archive:
         path = layout.keys_repository_in(archive)
     beside = Path(f"{backup.address}.keys") if backup.is_named_file else None
-    if not path or (beside and beside.exists() and not options.password_file):
+    if not path or (beside and beside.exists() and not secrets.password):
         yield beside
         return
-    if not options.password_file:
+    if not secrets.password:
         raise UsageError(f"the backup's Secrets are encrypted: {_SET_A_FLAG}")
-    async with open_repository(session, backup, path) as repository:
+    async with open_repository(backup, path) as repository:
         content = await repository.read(["dump", "latest", layout.KEYS_FILE])
     # Only the user can enter this folder.
     with tempfile.TemporaryDirectory() as folder:

@@ -1,0 +1,57 @@
+"""What a user asks of a restore, and where its output goes."""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Protocol
+
+from orchestra.client.waiting.volume_tasks import ClaimedVolume
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
+
+
+class Reporter(Protocol):
+    def print_line(self, text: str) -> None:
+        """Reports a result."""
+
+    def warn(self, text: str) -> None:
+        """Reports a warning or an error."""
+
+    def hint(self, text: str) -> None:
+        """Gives advice."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreRequest:
+    """The options of a restore. An empty text means the default."""
+
+    # The namespace in which names are looked up.
+    namespace: str = ""
+    to_namespace: str = ""
+    to_node: str = ""
+    # The class of the claims that are created.
+    storage_class: str = ""
+    # Whether a namespace's existing objects and data are replaced.
+    overwrite: bool = False
+    # Whether a claim is created, or a workload moved, although the backup lacks its data.
+    allow_empty: bool = False
+    # Whether pods without a controller may be deleted.
+    force: bool = False
+    # For each volume. 0 means no limit.
+    timeout_seconds: float = 0
+    # The flags to repeat in a command that is suggested.
+    repeated_flags: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Restore:
+    """One run of a restore. Its client's field manager must be RESTORER."""
+
+    client: "Client"
+    request: RestoreRequest
+    reporter: Reporter
+
+    def claim(self, namespace: str, name: str) -> ClaimedVolume:
+        request = self.request
+        return ClaimedVolume(
+            self.client, namespace, name, self.reporter.print_line, request.force, request.timeout_seconds
+        )
