@@ -117,6 +117,7 @@ BENCHMARKS: dict[str, Benchmark] = {
     "push_ms": push.push_ms,
     "volume_move_ms": volume_move.volume_move_ms,
     "backup": backups.backup,
+    "small_backups": backups.small_backups,
     "backup_with_reflinks": backups.backup_with_reflinks,
     "mirror_write_ratio": mirrors.mirror_write_ratio,
     "mirror_agent_growth_mb": mirrors.mirror_agent_growth_mb,

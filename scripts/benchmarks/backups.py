@@ -1,4 +1,4 @@
-"""Backs up a large volume with a live database twice and restores it, beside plain restic.
+"""Backs up a large volume with a live database and restores it, and many small ones, beside plain restic.
 
 The database changes up to 20 random rows a second, and its pod measures its own pauses. Plain restic neither
 gets a consistent copy nor reads its data back. Orchestra's extra time goes into that, and into the relay
@@ -7,6 +7,7 @@ through the agent and the leader.
 
 import asyncio
 import contextlib
+import itertools
 import json
 import os
 import re
@@ -22,6 +23,7 @@ from typing import NamedTuple
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
+from orchestra.base.restic.locating import require_restic
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of
 from tests.integration.backups.conftest import Where
@@ -73,6 +75,7 @@ spec:
   containers: [{name: db, command: %s, volumeMounts: [{name: data, mountPath: /data}]}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 """
+SMALL_VOLUMES = 30
 
 
 class Volume(NamedTuple):
@@ -101,17 +104,67 @@ async def backup_with_reflinks() -> list[Figure]:
     return [figure for volume in volumes for figure in await measure(volume)]
 
 
+async def small_backups() -> list[Figure]:
+    """The time for each of 30 volumes of 100 kB: when they are new, unchanged, and when a backup expires too."""
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        backups = Backups(Where(f"{folder}/backups"), folder)
+        async with cluster_of(1) as (cluster, client):
+            site = Site(cluster, client)
+            volumes = await _start_small_volumes(site, folder)
+            figures = []
+            for step, day in zip(("new", "unchanged", "expiring"), DAYS, strict=False):
+                began = time.monotonic()
+                outcome = await backups.take(site, day, keep=2)
+                ours = (time.monotonic() - began) / SMALL_VOLUMES
+                if outcome.warning or outcome.volumes != SMALL_VOLUMES:
+                    raise RuntimeError(f"the backup has {outcome.volumes} volumes: {outcome.warning}")
+                began = time.monotonic()
+                for number, data in enumerate(volumes):
+                    restic = [*_plain_restic(backups), f"--repo={folder}/plain/{number}"]
+                    if step == "new":
+                        await _run(*restic, "init")
+                    await _run(*restic, "backup", str(data))
+                    if step == "expiring":
+                        await _run(*restic, "forget", "--keep-last=2", "--prune")
+                plain = (time.monotonic() - began) / SMALL_VOLUMES
+                figures.append(Figure(f"{step}_small_volume", ours, "s", None, "restic", plain))
+    return figures
+
+
+async def _start_small_volumes(site: Site, folder: Path) -> list[Path]:
+    """Returns the folders with their files."""
+    names = [f"v{number}" for number in range(SMALL_VOLUMES)]
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    claims = [{"kind": "PersistentVolumeClaim", "metadata": {"name": each}, "spec": spec} for each in names]
+    mounts = [{"name": each, "mountPath": f"/{each}"} for each in names]
+    pod = {
+        "containers": [{"name": "main", "command": ["sleep", "infinity"], "volumeMounts": mounts}],
+        "volumes": [{"name": each, "persistentVolumeClaim": {"claimName": each}} for each in names],
+    }
+    objects = [*claims, {"kind": "Pod", "metadata": {"name": "many"}, "spec": pod}]
+    manifest = folder / "manifest.yaml"
+    manifest.write_text("\n---\n".join(json.dumps({"apiVersion": "v1", **each}) for each in objects))
+    await site.type(f"apply -f {manifest}")
+    await site.type("wait --for=condition=Ready pod/many --timeout=300s")
+    volumes = [await site.data("default", each) for each in names]
+    for data, number in itertools.product(volumes, range(10)):
+        (data / str(number)).write_bytes(os.urandom(10_000))
+    return volumes
+
+
+def _plain_restic(backups: Backups) -> list[str]:
+    """Returns the command for the restic that Orchestra runs, with a cache of its own."""
+    flags = f"--password-file={backups.password_file}", f"--cache-dir={backups.folder}/own"
+    return [require_restic("this computer"), "--quiet", *flags]
+
+
 async def measure(volume: Volume) -> list[Figure]:
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         disk = folder / "disk"
         backups = Backups(Where(f"{folder}/backups"), folder)
-        restic = [
-            "restic",
-            "--quiet",
-            f"--password-file={backups.password_file}",
-            f"--cache-dir={folder}/own",
-        ]
+        restic = _plain_restic(backups)
         async with cluster_of(1) as (cluster, client):
             site = Site(cluster, client)
             with _new_disk(disk, volume):

@@ -53,6 +53,7 @@ DELETED = (
     "orchestra_agent.network.vpn.loader",
     "orchestra_agent.proxy_switch",
     "orchestra_agent.sleep_switch",
+    "orchestra_agent.volumes.copier.amending.packs",
     "orchestra_agent.volumes.csi.loader",
     "orchestra_agent.volumes.persistent_volumes.mirror_loader",
 )

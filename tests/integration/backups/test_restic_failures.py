@@ -12,6 +12,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import locating
+from orchestra.base.restic.keys import Password
 from orchestra.base.restic.rest_server import serving
 from orchestra.master.backups.destinations import LocalFolder, open_destination
 from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
@@ -34,7 +35,7 @@ def name_of(content):
 
 async def test_no_index_is_written_after_a_pack_has_failed(folder):
     async with open_destination(folder.location, create=True) as place:
-        node = Gateway(place, "mine", Access.APPEND, Traffic())
+        node = Gateway(place, "mine", Access.APPEND, Traffic(), b"key")
         await node.handle(RestRequest(method="POST", path=f"/data/{name_of(b'other')}", body=bytes(4 << 20)))
         with pytest.raises(OrchestraError, match="wrong content"):
             await node.handle(RestRequest(method="POST", path=f"/index/{name_of(b'index')}", body=b"index"))
@@ -53,8 +54,8 @@ async def test_a_node_only_adds_to_its_own_repository(where):
         ):
             await place.write(name, b"old")
         before = await place.sizes_below("mine")
-        node = Gateway(place, "mine", Access.APPEND, Traffic(), keys={new: b"new"})
-        reader = Gateway(place, "mine", Access.READ, Traffic(), keys={new: b"new"})
+        node = Gateway(place, "mine", Access.APPEND, Traffic(), key_file=b"new")
+        reader = Gateway(place, "mine", Access.READ, Traffic(), key_file=b"new")
 
         async def ask(gateway, method, path, body=b"", **fields):
             return await gateway.handle(RestRequest(method=method, path=path, body=body, **fields))
@@ -103,7 +104,7 @@ async def test_a_repository_can_be_opened_until_its_data_and_snapshots_are_delet
     place = RecordingFolder(tmp_path)
     for name in ("config", "keys/a", "data/00/a", "snapshots/a", "index/a"):
         await place.write(f"mine/{name}", b"")
-    await Repository(place, "mine", "restic", "password", Traffic()).delete()
+    await Repository(place, "mine", Password("password"), Traffic()).delete()
     assert (deleted[2:], os.listdir(tmp_path)) == (["snapshots/a", "keys/a", "config"], [])
 
 

@@ -1,8 +1,9 @@
-"""The fuzz target for a node's requests to its restic repository, for references to it, and for --at."""
+"""The fuzz target for a node's requests to its restic repository, for references to it, key files and --at."""
 
 from contextlib import suppress
 
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
+from orchestra.base.restic.keys import Password
 from orchestra.cli.verbs.stored_backups import parse_moment
 from orchestra.master.backups.restic.layout import SnapshotReference, decode_reference, encode_reference
 from orchestra.master.backups.restic.repository import take_request
@@ -16,6 +17,7 @@ SEEDS = [
     len(_REQUEST).to_bytes(4) + _REQUEST,
     encode_reference(SnapshotReference("orchestra-aaaaaaaaaaaa-restic/volumes/shop/data", "0" * 64, 7)),
     b"2026-03-01T02:30:00Z",
+    b'{"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": "AAAA", "data": "AAAA"}',
     b"2026-03-01",
     b"1h30m",
     b'{"images": [1, 1, 9], "volumes": [0, 1, 0], "problems": ["a"], "store": {"revision": 1, "keys": 1, '
@@ -32,5 +34,6 @@ def restic_messages(data):
         assert not {"", ".", ".."} & set(decode_reference(data).repository.split("/"))
     with suppress(OrchestraError):
         decode_summary(data)
+    assert Password("a").open([data]) is None
     with suppress(UsageError):
         parse_moment(data.decode(errors="replace"), now=2e9)

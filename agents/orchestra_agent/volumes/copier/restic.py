@@ -30,13 +30,13 @@ from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.base.restic.locating import require_restic
+from orchestra.base.restic.packs import Packs
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.amending.packs import MasterKey, Packs
 from orchestra_agent.volumes.copier.amending.sizes import restored_bytes
 from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.volumes.copier.amending.staging import Staging
@@ -110,7 +110,10 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
                 tree.require_bytes(needed, free)
             sparse = ["--sparse"] if has_holes else []
             confined = _confined(restic, work, _writable_folder(restic, target))
-            confined.run(["restore", "--quiet", *sparse, f"--target={target}", task.snapshot], task.password)
+            confined.run(
+                ["restore", "--quiet", "--no-lock", *sparse, f"--target={target}", task.snapshot],
+                task.password,
+            )
             entries = list(target.iterdir())
             if len(entries) != 1 or entries[0].is_symlink():
                 raise OrchestraError("the restic snapshot does not consist of one folder or file")
@@ -225,8 +228,7 @@ def _writable_folder(restic: Restic, path: Path) -> Place:
 
 
 def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
-    key = MasterKey(restic.run(["cat", "masterkey", "--no-lock", "--quiet"], task.password))
-    return Packs(restic.handle, key, work / _CACHE_FOLDER)
+    return Packs(restic.handle, task.password, work / _CACHE_FOLDER)
 
 
 @contextlib.contextmanager

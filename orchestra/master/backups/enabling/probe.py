@@ -4,13 +4,13 @@ import secrets
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic.locating import require_restic
+from orchestra.base.restic.keys import Password
 from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.job import ProbeJob, Traffic
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.restic.repository import Repository, WrongPassword
 
-# Each repository takes a second or more to open, and a backup gives all of them the same password.
+# Each repository may take a second to open, and a backup gives all of them the same password.
 _REPOSITORIES_MAX: Final = 4
 
 
@@ -36,13 +36,13 @@ async def _check_password(job: ProbeJob, destination: BackupDestination) -> None
     for namespace in (await destination.folders(volumes))[:_REPOSITORIES_MAX]:
         folder = f"{volumes}/{namespace}"
         paths += (f"{folder}/{claim}" for claim in await destination.folders(folder))
-    program = require_restic("the leading master")
+    password = Password(job.password)
     for path in paths[:_REPOSITORIES_MAX]:
-        repository = Repository(destination, path, program, job.password, Traffic())
+        repository = Repository(destination, path, password, Traffic())
         if not await repository.exists():
             continue
         try:
-            await repository.read(["cat", "config"])
+            await repository.master_key()
         except WrongPassword:
             raise OrchestraError(
                 f"this cluster's backups in {job.location} have another password. Use that one, choose "

@@ -35,18 +35,18 @@ _DEFERRED_BYTES_MIN: Final = 1 << 20
 class Access(Enum):
     """The rights of one restic command."""
 
-    # Everything. This is for restic on the leading master.
+    # Everything but changing `config` and the keys. This is for restic on the leading master.
     FULL = auto()
     # Reading, and adding data and snapshots. This is for a node's backup.
     APPEND = auto()
-    # Only reading. Locks and new keys stay in memory, so that a restore works with read-only credentials.
+    # Only reading. Locks stay in memory, so that a restore works with read-only credentials.
     READ = auto()
 
 
 class Gateway:
     """The repository at `path` in a destination, as one restic command sees it. End with `release_locks`.
 
-    `keys` maps the names of key files to their content. If it is given, restic sees only these keys.
+    restic sees `key_file` in place of the stored key files, so a node cannot try to guess their password.
     """
 
     def __init__(
@@ -55,15 +55,13 @@ class Gateway:
         path: str,
         access: Access,
         traffic: Traffic,
-        keys: dict[str, bytes] | None = None,
+        key_file: bytes,
     ) -> None:
         self._destination = destination
         self._path = path
         self._access = access
         self._traffic = traffic
-        self._only_keys = keys
-        # The key files that restic has written with Access.READ, by name. They are not in the destination.
-        self.new_keys: dict[str, bytes] = {}
+        self._keys = {hashlib.sha256(key_file).hexdigest(): key_file}
         # The locks that restic has created and not yet removed, by name.
         self._locks: dict[str, bytes] = {}
         # The ID of the last snapshot that restic has written, or "".
@@ -104,9 +102,6 @@ class Gateway:
 
     async def _handle_once(self, request: RestRequest) -> RestResponse:
         method = request.method
-        if (method, request.path, self._access) == ("POST", "/?create=true", Access.FULL):
-            # Folders are created with their first file.
-            return RestResponse(status=HTTPStatus.OK)
         match = _PATH.fullmatch(request.path)
         if match is None:
             raise _refusal(request)
@@ -129,13 +124,13 @@ class Gateway:
     def _is_allowed(self, method: str, file_type: str, name: str) -> bool:
         if method in ("GET", "HEAD"):
             return True
+        if file_type in ("config", "keys"):
+            return False
         if self._access is Access.FULL:
             return method in ("POST", "DELETE")
         if file_type == "locks":
             return len(self._locks) < _LOCKS_MAX if method == "POST" else name in self._locks
-        if self._access is Access.READ:
-            return method == "POST" and file_type == "keys" and self._only_keys is None
-        return method == "POST" and file_type in ("data", "index", "snapshots")
+        return method == "POST" and self._access is Access.APPEND
 
     def _file(self, file_type: str, name: str) -> str:
         """Returns a file's path in the destination, as in a repository that restic has written directly."""
@@ -146,8 +141,7 @@ class Gateway:
         """Returns all files of a type, if those in the destination are hidden from this restic."""
         if file_type == "locks" and self._access is Access.READ:
             return self._locks
-        # `restic key add` ends with a test of the new key, and then needs no other.
-        return (self.new_keys or self._only_keys) if file_type == "keys" else None
+        return self._keys if file_type == "keys" else None
 
     async def _list(self, file_type: str) -> dict[str, int]:
         files = self._in_memory(file_type)
@@ -183,14 +177,12 @@ class Gateway:
     async def _write(self, file_type: str, name: str, content: bytes) -> None:
         """Stores a file, and reads it back."""
         path = self._file(file_type, name)
-        if name and (await asyncio.to_thread(hashlib.sha256, content)).hexdigest() != name:
+        if (await asyncio.to_thread(hashlib.sha256, content)).hexdigest() != name:
             raise OrchestraError(f"restic has sent {path} with the wrong content")
         if file_type == "locks":
             await self._check_new_lock(name, content)
             self._locks[name] = content
         if self._access is Access.READ:
-            if file_type == "keys":
-                self.new_keys[name] = content
             return
         await self._destination.write(path, content)
         self._traffic.to_destination += len(content)

@@ -1,24 +1,26 @@
 """Runs restic on one repository in the backups' destination, either on this machine or on a volume's node.
 
 In both cases a `Gateway` in this process serves the repository's files, so only this process needs the
-destination's credentials and the user's password. A node gets a random password, whose key file exists only
-in memory.
+destination's credentials and the user's password. Each restic gets a random password, whose key file exists
+only in memory.
 """
 
 import asyncio
 import contextlib
-import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 
-from orchestra.aio.waiting import in_daemon_thread
+from orchestra.aio.waiting import in_daemon_thread, in_thread
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.base.restic import FILE_BYTES_MAX
+from orchestra.base.restic.config import new_config
+from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
+from orchestra.base.restic.locating import require_restic
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import Traffic
@@ -45,19 +47,18 @@ class WrongPassword(OrchestraError):
     """The password opens none of a repository's keys."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Repository:
     """A restic repository. The methods raise OrchestraError and OSError."""
 
     destination: BackupDestination
     # The repository's folder in the destination.
     path: str
-    # The path of restic on this machine.
-    program: str
-    password: str
+    password: Password
     traffic: Traffic
     # The folder for restic's cache on this machine, or None for no cache.
     cache: Path | None = None
+    _master_key: Key | None = field(default=None, init=False, repr=False)
 
     async def exists(self) -> bool:
         """Whether the repository has been created."""
@@ -68,9 +69,37 @@ class Repository:
             return
         if await self.destination.sizes_below(f"{self.path}/data"):
             raise OrchestraError(f"{self.path} has data but no file `config`: move that folder away")
-        # An interrupted `restic init` may have left a key, which would make the next one fail.
+        # An interrupted attempt may have left the file of another master key.
         await self.delete()
-        await self.run(["init"])
+        self._master_key = Key.random()
+        key_file = await in_thread(self.password.key_file, self._master_key)
+        for name, content in (
+            (f"keys/{file_name(key_file)}", key_file),
+            ("config", new_config(self._master_key)),
+        ):
+            await self.write_verified(name, content)
+
+    async def write_verified(self, name: str, content: bytes) -> None:
+        """Stores a file of the repository, and reads it back."""
+        path = f"{self.path}/{name}"
+        await self.destination.write(path, content)
+        if await self.destination.read(path) != content:
+            await self.destination.delete(path)
+            raise OrchestraError(f"{path} was damaged when it was read back, and is deleted")
+
+    async def key_files(self) -> dict[str, bytes]:
+        """Returns the stored key files, by their paths in the destination."""
+        folder = f"{self.path}/keys"
+        paths = (f"{folder}/{name}" for name in await self.destination.sizes_below(folder))
+        return {path: await self.destination.read(path) or b"" for path in paths}
+
+    async def master_key(self) -> Key:
+        """Opens the repository. Raises: WrongPassword."""
+        if self._master_key is None:
+            self._master_key = await in_thread(self.password.open, (await self.key_files()).values())
+        if self._master_key is None:
+            raise WrongPassword(f"the password does not open the repository {self.path}")
+        return self._master_key
 
     async def delete(self) -> None:
         """Deletes all files of the repository.
@@ -86,16 +115,16 @@ class Repository:
     async def run(self, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
         """Runs a restic command that may change the repository, and returns its output."""
         try:
-            return await self._run(self._gateway(Access.FULL), arguments, stdin)
+            return await self._run(Access.FULL, arguments, stdin)
         except ResticFailed as error:
             if _LOCKED not in str(error):
                 raise
         await self._remove_stale_locks()
-        return await self._run(self._gateway(Access.FULL), arguments, stdin)
+        return await self._run(Access.FULL, arguments, stdin)
 
     async def read(self, arguments: Sequence[str]) -> bytes:
         """Runs a restic command that only reads, and returns its output. It ignores all locks."""
-        return await self._run(self._gateway(Access.READ), arguments)
+        return await self._run(Access.READ, [*arguments, "--no-lock"])
 
     async def back_up_on_node(
         self, client: "Client", target: VolumeInput, task: ResticTask, on_progress: OnProgress | None = None
@@ -103,7 +132,7 @@ class Repository:
         """Has the node of a volume or a folder add a snapshot. Returns its ID, and the node's result."""
         if await self.destination.sizes_below(f"{self.path}/locks"):
             await self._remove_stale_locks()
-        gateway = self._gateway(Access.APPEND, await self._key_for_node(task))
+        gateway, task.password = await self._gateway(Access.APPEND)
         result = await self._serve_node(gateway, client, target, task, on_progress)
         if not gateway.new_snapshot:
             raise OrchestraError("the node's restic has written no snapshot")
@@ -117,7 +146,7 @@ class Repository:
         if await self.destination.size(f"{self.path}/snapshots/{snapshot}") is None:
             raise OrchestraError(f"its data is missing: {self.path} has no restic snapshot {snapshot[:8]}")
         task = ResticTask(snapshot=snapshot, size=reference.size)
-        gateway = self._gateway(Access.READ, await self._key_for_node(task))
+        gateway, task.password = await self._gateway(Access.READ)
         return await self._serve_node(gateway, client, target, task)
 
     async def back_up_dump(self, chunks: AsyncIterator[bytes], task: ResticTask) -> str:
@@ -127,36 +156,35 @@ class Repository:
             await self._remove_stale_locks()
         taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
         labels = f"--host={task.host}", f"--tag={task.tag}", f"--time={taken}"
-        gateway = self._gateway(Access.FULL)
+        arguments = ["backup", "--quiet", "--stdin", f"--stdin-filename={DUMP_FILE}", *labels]
+        gateway, password = await self._gateway(Access.FULL)
         async with _for_thread(chunks) as stdin:
-            await self._run(
-                gateway, ["backup", "--quiet", "--stdin", f"--stdin-filename={DUMP_FILE}", *labels], stdin
-            )
+            await self._run_with(gateway, password, arguments, stdin)
         if not gateway.new_snapshot:
             raise OrchestraError("restic has written no snapshot")
         return gateway.new_snapshot
 
     async def read_dump(self, snapshot: str, write: Callable[[bytes], None]) -> None:
         """Passes the file of `back_up_dump` to `write`, in another thread."""
-        await self._run(self._gateway(Access.READ), ["dump", "--quiet", snapshot, DUMP_FILE], on_output=write)
+        arguments = ["dump", "--quiet", "--no-lock", snapshot, DUMP_FILE]
+        await self._run_with(*await self._gateway(Access.READ), arguments, on_output=write)
 
-    def _gateway(self, access: Access, keys: dict[str, bytes] | None = None) -> Gateway:
-        return Gateway(self.destination, self.path, access, self.traffic, keys)
+    async def _gateway(self, access: Access) -> tuple[Gateway, str]:
+        """Returns a gateway for one restic command, and that command's password."""
+        password, key_file = temporary_key(await self.master_key())
+        return Gateway(self.destination, self.path, access, self.traffic, key_file), password
 
     async def _remove_stale_locks(self) -> None:
         """Removes the locks of dead processes on this machine, and those not renewed for 30 minutes."""
-        await self._run(self._gateway(Access.FULL), ["unlock"])
+        await self._run(Access.FULL, ["unlock"])
 
-    async def _key_for_node(self, task: ResticTask) -> dict[str, bytes]:
-        """Puts a new password into `task`, and returns the key file that it opens, by name."""
-        task.password = secrets.token_hex(32)
-        gateway = self._gateway(Access.READ)
-        await self._run(gateway, ["key", "add"], stdin=task.password.encode())
-        return gateway.new_keys
+    async def _run(self, access: Access, arguments: Sequence[str], stdin: bytes = b"") -> bytes:
+        return await self._run_with(*await self._gateway(access), arguments, stdin)
 
-    async def _run(
+    async def _run_with(
         self,
         gateway: Gateway,
+        password: str,
         arguments: Sequence[str],
         stdin: bytes | Iterable[bytes] = b"",
         on_output: Callable[[bytes], None] | None = None,
@@ -170,14 +198,11 @@ class Repository:
                 raise OrchestraError("the command was interrupted")
             return asyncio.run_coroutine_threadsafe(gateway.handle(request), loop).result()
 
-        restic = Restic(self.program, handle, self.cache, work_folder=self.cache, on_output=on_output)
+        program = await in_thread(require_restic, "this computer")
+        restic = Restic(program, handle, self.cache, work_folder=self.cache, on_output=on_output)
         async with _releasing_locks(gateway):
             try:
-                return await in_daemon_thread(lambda: restic.run(arguments, self.password, stdin))
-            except ResticFailed as error:
-                if "wrong password" in str(error):
-                    raise WrongPassword(f"the password does not open the repository {self.path}") from error
-                raise
+                return await in_daemon_thread(lambda: restic.run(arguments, password, stdin))
             finally:
                 has_ended = True
 

@@ -5,9 +5,11 @@ import time
 from collections.abc import Collection
 from contextlib import closing
 from dataclasses import replace
+from functools import cached_property
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic.keys import Password
 from orchestra.base.restic.locating import require_restic
 from orchestra.base.restic.running import ResticFailed
 from orchestra.client import Client
@@ -44,11 +46,14 @@ class ResticBackup:
         self._destination = destination
         self.traffic = Traffic()
 
+    @cached_property
+    def _password(self) -> Password:
+        return Password(self._settings.read_password())
+
     def _repository(self, path: str) -> Repository:
-        program = require_restic(f"master {self._job.master}" if self._job.master else "the leading master")
-        password = self._settings.read_password()
+        require_restic(f"master {self._job.master}" if self._job.master else "the leading master")
         self._settings.cache.mkdir(mode=0o700, exist_ok=True)
-        return Repository(self._destination, path, program, password, self.traffic, self._settings.cache)
+        return Repository(self._destination, path, self._password, self.traffic, self._settings.cache)
 
     def _path_of(self, source: Source) -> str:
         return layout.volume_repository(self._job.backup.series, entries.saved_as(source))

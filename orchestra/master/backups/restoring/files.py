@@ -1,6 +1,7 @@
 """Fetches a backup's file, and opens it, its keys and its restic repositories."""
 
 import contextlib
+import functools
 import math
 import shutil
 import tempfile
@@ -11,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.base.restic.locating import require_restic
+from orchestra.base.restic.keys import Password
 from orchestra.master.backups import encryption
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.restic import layout
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from orchestra.master.backups.restic.repository import Repository
 
 _SET_A_FLAG = "set --password-file to a copy of the masters' --backup-password-file, or set --key-file"
+# All repositories of a command share the derivation of the key.
+_shared_password = functools.lru_cache(1)(Password)
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,13 +146,13 @@ async def _file_key(backup: LocalBackup) -> bytes:
     raise OrchestraError(refusal)
 
 
-def check_restic(backup: LocalBackup) -> tuple[str, str]:
-    """Returns the path of restic and the password. Raises: OrchestraError if either is missing."""
+def check_restic(backup: LocalBackup) -> Password:
+    """Returns the repositories' password. Raises: OrchestraError if it is missing."""
     if not backup.secrets.password:
         raise UsageError(
             "this backup's volumes are encrypted: set --password-file to a file with its password"
         )
-    return require_restic("this computer"), backup.secrets.password
+    return _shared_password(backup.secrets.password)
 
 
 @contextlib.asynccontextmanager
@@ -158,9 +161,9 @@ async def open_repository(backup: LocalBackup, path: str) -> AsyncIterator["Repo
     from orchestra.master.backups.job import Traffic
     from orchestra.master.backups.restic.repository import Repository
 
-    program, password = check_restic(backup)
+    password = check_restic(backup)
     async with open_destination(backup.location) as destination:
-        repository = Repository(destination, path, program, password, Traffic())
+        repository = Repository(destination, path, password, Traffic())
         if not await repository.exists():
             raise OrchestraError(f"the restic repository {backup.location}/{path} is missing")
         yield repository

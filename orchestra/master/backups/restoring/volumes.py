@@ -136,7 +136,7 @@ async def _provide_volume(
     if data.reference:
         # Fail for a wrong password before anything is created.
         async with open_repository(backup, data.reference.repository) as repository:
-            await repository.read(["cat", "config"])
+            await repository.master_key()
     stored = await stored_objects(backup, with_secrets=False)
     is_new = False
     if existing is None:

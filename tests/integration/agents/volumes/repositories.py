@@ -1,33 +1,22 @@
 """A restic repository in a folder, which the copier reaches through the leader's gateway."""
 
 import asyncio
-import base64
 import contextlib
-import hashlib
 import json
 import os
 import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+from orchestra.base.restic.keys import Key, file_name, temporary_key
 from orchestra.master.backups.destinations import LocalFolder
 from orchestra.master.backups.job import Traffic
 from orchestra.master.backups.restic.gateway import Access, Gateway
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.amending.packs import MasterKey
 from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
 from orchestra_agent.volumes.copier.verbs import run_command
-
-
-def _text(data):
-    return base64.b64encode(data).decode()
-
-
-def _key_json(secret):
-    mac = {"k": _text(secret[32:48]), "r": _text(secret[48:])}
-    return json.dumps({"encrypt": _text(secret[:32]), "mac": mac}).encode()
 
 
 class Repository:
@@ -36,20 +25,18 @@ class Repository:
         self.path = path
         for folder in ("keys", "data", "index", "locks", "snapshots"):
             (path / folder).mkdir(parents=True)
-        master = _key_json(bytes(range(64)))
-        user = MasterKey(_key_json(hashlib.scrypt(b"secret", salt=bytes(64), n=2, r=1, p=1, dklen=64)))
-        fields = {"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": _text(bytes(64))}
-        key = json.dumps(fields | {"data": _text(user.encrypt(master))}).encode()
-        (path / "keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
+        key = Key.random()
+        self._password, self._key_file = temporary_key(key)
+        (path / "keys" / file_name(self._key_file)).write_bytes(self._key_file)
         config = {"version": version, "id": "1" * 64, "chunker_polynomial": "25b468838dcb75"}
-        (path / "config").write_bytes(MasterKey(master).encrypt(json.dumps(config).encode()))
+        (path / "config").write_bytes(key.encrypt(json.dumps(config).encode()))
         self.snapshot = ""
         self.traffic = Traffic()
         self._time = 1_700_000_000
 
     def restic(self, *arguments):
         command = ["restic", "--no-cache", "--no-lock", "--quiet", f"--repo={self.path}", *arguments]
-        return subprocess.check_output(command, env=os.environ | {"RESTIC_PASSWORD": "secret"})
+        return subprocess.check_output(command, env=os.environ | {"RESTIC_PASSWORD": self._password})
 
     def restored(self):
         """Verifies the repository with plain restic, and returns the folder `data` of the last snapshot."""
@@ -70,8 +57,10 @@ class Repository:
     def _run(self, command, home, access, pause, on_request):
         self.traffic = Traffic()
         self._time += 1
-        gateway = Gateway(LocalFolder(self.path.parent), self.path.name, access, self.traffic)
-        task = ResticTask(password="secret", host="db", tag="night", time=self._time, snapshot=self.snapshot)
+        gateway = Gateway(LocalFolder(self.path.parent), self.path.name, access, self.traffic, self._key_file)
+        task = ResticTask(
+            password=self._password, host="db", tag="night", time=self._time, snapshot=self.snapshot
+        )
         ours, theirs = socket.socketpair()
 
         async def serve():

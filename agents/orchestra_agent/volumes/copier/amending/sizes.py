@@ -4,8 +4,8 @@ import hashlib
 import json
 from typing import Final
 
+from orchestra.base.restic.packs import CHUNK_BYTES_MIN, Packs
 from orchestra_agent.volumes.copier.amending.nodes import decode_tree
-from orchestra_agent.volumes.copier.amending.packs import CHUNK_BYTES_MIN, Packs
 
 _DISK_BLOCK_BYTES: Final = 4096
 

@@ -1,11 +1,7 @@
 """Reads and writes the encrypted files of a restic repository. Everything raises OrchestraError."""
 
-import base64
 import functools
-import hashlib
-import hmac
 import json
-import os
 import struct
 import sys
 from collections.abc import Callable
@@ -13,10 +9,8 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final, Literal, NotRequired, TypedDict
 
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
-from cryptography.hazmat.primitives.poly1305 import Poly1305
-
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic.keys import OVERHEAD_BYTES, Key, Password, file_name
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 
 if sys.version_info >= (3, 14):
@@ -29,8 +23,6 @@ CHUNK_BYTES_MIN: Final = 512 << 10
 _PACK_BYTES: Final = 4 << 20
 # restic's own limit for an index file is higher.
 _INDEX_BLOBS_MAX: Final = 20_000
-_NONCE_BYTES: Final = 16
-_TAG_BYTES: Final = 16
 _COMPRESSED_JSON: Final = b"\2"
 
 BlobType = Literal["data", "tree"]
@@ -46,38 +38,16 @@ class _Blob(TypedDict):
     uncompressed_length: NotRequired[int]
 
 
-class MasterKey:
-    """AES-256-CTR with Poly1305-AES. `text` is the output of `restic cat masterkey`."""
-
-    def __init__(self, text: bytes) -> None:
-        fields = json.loads(text)
-        self._cipher = algorithms.AES(base64.b64decode(fields["encrypt"]))
-        self._mac_cipher = algorithms.AES(base64.b64decode(fields["mac"]["k"]))
-        self._mac_r = base64.b64decode(fields["mac"]["r"])
-
-    def encrypt(self, plain: bytes) -> bytes:
-        nonce = os.urandom(_NONCE_BYTES)
-        body = Cipher(self._cipher, modes.CTR(nonce)).encryptor().update(plain)
-        return b"".join((nonce, body, self._tag(nonce, body)))
-
-    def decrypt(self, sealed: bytes) -> bytes:
-        nonce = sealed[:_NONCE_BYTES]
-        body = sealed[_NONCE_BYTES:-_TAG_BYTES]
-        if not body or not hmac.compare_digest(self._tag(nonce, body), sealed[-_TAG_BYTES:]):
-            raise OrchestraError("a file of the restic repository is damaged")
-        return Cipher(self._cipher, modes.CTR(nonce)).decryptor().update(body)
-
-    def _tag(self, nonce: bytes, body: bytes) -> bytes:
-        encrypted_nonce = Cipher(self._mac_cipher, modes.ECB()).encryptor().update(nonce)
-        return Poly1305.generate_tag(self._mac_r + encrypted_nonce, body)
-
-
 class Packs:
     """The blobs of one repository. `cache` is restic's cache folder, which saves downloads."""
 
-    def __init__(self, send: Callable[[RestRequest], RestResponse], key: MasterKey, cache: Path) -> None:
+    def __init__(self, send: Callable[[RestRequest], RestResponse], password: str, cache: Path) -> None:
         self._send = send
-        self._key = key
+        key_files = (self._request("GET", f"/keys/{name}") for name in self._list("keys"))
+        key = Password(password).open(key_files)
+        if key is None:
+            raise OrchestraError("the password does not open the restic repository")
+        self._key: Key = key
         config = json.loads(self.decode(self._request("GET", "/config")))
         if config["version"] not in (1, 2):
             raise OrchestraError(f"the restic repository has the unknown format {config['version']}")
@@ -88,17 +58,20 @@ class Packs:
         self._trees: dict[str, tuple[str, _Blob]] = {}
         # The plain size of each chunk, by its ID. The small ones of the index are left out, to save memory.
         self.chunk_sizes: dict[str, int] = {}
-        for each in json.loads(self._request("GET", "/index/")):
-            self._load_index(each["name"])
+        for name in self._list("index"):
+            self._load_index(name)
         # The pack that is being filled, and the packs that are in no index file yet.
         self._pack = bytearray()
         self._blobs: list[_Blob] = []
         self._unindexed: dict[str, list[_Blob]] = {}
 
+    def _list(self, folder: str) -> list[str]:
+        return [each["name"] for each in json.loads(self._request("GET", f"/{folder}/"))]
+
     def _load_index(self, name: str) -> None:
         for pack in json.loads(self.decode(self.read_file("index", name)))["packs"] or ():
             for blob in pack["blobs"]:
-                size = blob.get("uncompressed_length") or blob["length"] - _NONCE_BYTES - _TAG_BYTES
+                size = blob.get("uncompressed_length") or blob["length"] - OVERHEAD_BYTES
                 if blob["type"] == "tree":
                     self._trees[blob["id"]] = pack["id"], blob
                 elif size >= CHUNK_BYTES_MIN:
@@ -113,11 +86,11 @@ class Packs:
     def read_file(self, folder: str, name: str) -> bytes:
         cached = self._cache / folder / name[:2] / name
         content = cached.read_bytes() if cached.exists() else b""
-        is_intact = hashlib.sha256(content).hexdigest() == name
+        is_intact = file_name(content) == name
         return content if is_intact else self._request("GET", f"/{folder}/{name}")
 
     def _write_file(self, folder: str, content: bytes) -> str:
-        name = hashlib.sha256(content).hexdigest()
+        name = file_name(content)
         self._request("POST", f"/{folder}/{name}", content)
         return name
 
@@ -138,7 +111,7 @@ class Packs:
 
     def add(self, blob_type: BlobType, plain: bytes) -> str:
         """Adds a blob, and returns its ID. It is in the repository after the next `flush`."""
-        blob_id = hashlib.sha256(plain).hexdigest()
+        blob_id = file_name(plain)
         if blob_id in (self._trees if blob_type == "tree" else self.chunk_sizes):
             return blob_id
         is_full = len(self._pack) >= _PACK_BYTES or len(self._blobs) >= _INDEX_BLOBS_MAX
