@@ -3,6 +3,7 @@
 S3_FLAGS describe an S3-compatible object store. Other commands that handle backups use them too.
 """
 
+from collections.abc import Container
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -10,9 +11,12 @@ from typing import Any
 from orchestra.base.errors import UsageError
 from orchestra.cli.flags import Flag
 from orchestra.master.backups.settings import (
+    KEEP,
     KEEP_DELETED_SECONDS,
+    KEEP_PERIODS,
     BackupSettings,
     Location,
+    Periods,
     looks_like_address,
 )
 
@@ -48,7 +52,25 @@ PASSWORD_FLAG = Flag(
 SCHEDULE_FLAGS = (
     Flag("schedule", 'When to back up: "30 2 * * *", @hourly or "@every 6h".', default="@daily"),
     Flag("time-zone", "The time zone of the backups' schedule, such as Europe/Berlin (default: UTC)."),
-    Flag("keep", "How many scheduled backups to keep; 0 keeps all.", type="int", default=7),
+    Flag(
+        "keep",
+        "How many scheduled backups to keep; 0 keeps all. If it is given, weekly and monthly ones are kept "
+        "only if their flags are given too.",
+        type="int",
+        default=KEEP,
+    ),
+    Flag(
+        "keep-weekly",
+        "Also keep the first backup of this many weeks.",
+        type="int",
+        default=KEEP_PERIODS.weeks,
+    ),
+    Flag(
+        "keep-monthly",
+        "Also keep the first backup of this many months.",
+        type="int",
+        default=KEEP_PERIODS.months,
+    ),
     Flag(
         "keep-deleted",
         "How long the last good backup of deleted or replaced data stays.",
@@ -74,14 +96,26 @@ FLAGS = (
 )
 
 
-def backup_settings(options: Any) -> BackupSettings | None:
+def periods_of(flagged: Periods, given_flags: Container[str], prefix: str = "") -> Periods:
+    """Returns what --keep-weekly and --keep-monthly keep. Their defaults hold only without --keep."""
+    if f"{prefix}keep" not in given_flags:
+        return flagged
+    return Periods(
+        flagged.weeks if f"{prefix}keep-weekly" in given_flags else 0,
+        flagged.months if f"{prefix}keep-monthly" in given_flags else 0,
+    )
+
+
+def backup_settings(options: Any, given_flags: Container[str]) -> BackupSettings | None:
     """Returns the settings that the flags describe, or None without --backup-to. Raises: OrchestraError."""
     if not options.backup_to:
         reject_flags(options, FLAGS, "--backup-to, a folder or s3://BUCKET/FOLDER")
         return None
     from orchestra.master.backups import validation
 
-    validation.check_retention(options.backup_keep, options.backup_keep_deleted, "--backup-")
+    flagged = Periods(options.backup_keep_weekly, options.backup_keep_monthly)
+    periods = periods_of(flagged, given_flags, "backup-")
+    validation.check_retention(options.backup_keep, periods, options.backup_keep_deleted, "--backup-")
     location = location_of(options.backup_to, options)
     # The file is read for each backup. A missing file must not keep the master from starting, or from backing
     # up its store.
@@ -111,6 +145,7 @@ def backup_settings(options: Any) -> BackupSettings | None:
         options.backup_volumes,
         password_file,
         int(options.backup_keep_deleted),
+        keep_periods=periods,
     )
 
 

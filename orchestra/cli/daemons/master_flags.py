@@ -225,7 +225,7 @@ def settings_of(options: Any, given_flags: set[str]) -> MasterSettings:
         etcd_access=etcd_access,
         ranges=network_flags.requested_ranges(options),
         acme=acme_flags.acme_settings(options),
-        backups=backup_flags.backup_settings(options),
+        backups=backup_flags.backup_settings(options, given_flags),
         history_seconds=options.history_interval,
         authentication=oidc_flags.authentication_settings(options),
     )

@@ -91,7 +91,7 @@ async def _enable(session: Session) -> int:
     if session.arguments:
         from orchestra.cli.verbs.backup_setting import read_setting
 
-        setting = read_setting(session.single_argument("DESTINATION"), session.options)
+        setting = read_setting(session.single_argument("DESTINATION"), session.options, session.given_flags)
     else:
         reject_flags(session.options, _SETTING_FLAGS, "a DESTINATION, since it replaces the whole setting")
     with _explaining_old_masters():

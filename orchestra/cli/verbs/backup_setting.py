@@ -1,21 +1,23 @@
 """Builds the setting of `orchestra backup enable` from its flags, and from the files that they name."""
 
 import re
+from collections.abc import Container
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.daemons.backup_flags import S3_FLAGS, location_of, reject_flags
+from orchestra.cli.daemons.backup_flags import S3_FLAGS, location_of, periods_of, reject_flags
 from orchestra.master.backups import validation
 from orchestra.master.backups.credentials import load_credentials, load_password
+from orchestra.master.backups.settings import Periods
 from orchestra.pb.ledger_v1_pb2 import BackupSetting
 
 _CERTIFICATE: Final = rb"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----"
 _CA_FILE_BYTES_MAX: Final = 1 << 20
 
 
-def read_setting(destination: str, options: SimpleNamespace) -> BackupSetting:
+def read_setting(destination: str, options: SimpleNamespace, given_flags: Container[str]) -> BackupSetting:
     """Returns the setting, which the leader has yet to validate. Raises: OrchestraError."""
     location = location_of(destination, options)
     if not options.password_file:
@@ -23,13 +25,16 @@ def read_setting(destination: str, options: SimpleNamespace) -> BackupSetting:
             "--password-file is required. Make one with `openssl rand -hex 24 >backup-password`, and keep a "
             "copy outside the cluster: without it, nobody can read the backups"
         )
-    validation.check_retention(options.keep, options.keep_deleted, "--")
+    periods = periods_of(Periods(options.keep_weekly, options.keep_monthly), given_flags)
+    validation.check_retention(options.keep, periods, options.keep_deleted, "--")
     setting = BackupSetting(
         destination=destination,
         password=load_password(options.password_file),
         schedule=options.schedule,
         time_zone=options.time_zone,
         keep=options.keep,
+        keep_weekly=periods.weeks,
+        keep_monthly=periods.months,
         keep_deleted_seconds=int(options.keep_deleted),
         volumes=options.volumes,
         images=options.images,

@@ -18,7 +18,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.client.credentials import Credentials
 from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location
+from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location, Periods
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 
@@ -86,7 +86,7 @@ class BackupJob:
     # stored a backup for this time, the child verifies that one, and does not store `file`.
     due: int
     location: Location
-    # How many backups to keep. 0 keeps all.
+    # How many scheduled backups to keep. 0 keeps all.
     keep: int
     # The file with the master's keys for encryption at rest. The trial restore decrypts Secrets with them.
     key_file: Path
@@ -96,6 +96,8 @@ class BackupJob:
     full_copies: MasterAccess | None = None
     ledger: Ledger = field(default_factory=Ledger)
     keep_deleted_seconds: int = KEEP_DELETED_SECONDS
+    keep_periods: Periods = field(default_factory=Periods)
+    is_by_hand: bool = False
     # The name of this master.
     master: str = ""
     request: BackUpRequest = field(default_factory=BackUpRequest)

@@ -5,7 +5,7 @@ has been read back and restored as a test. Times are whole seconds since the epo
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
@@ -80,6 +80,15 @@ def time_for_next(newest: int, now: int) -> int:
 def newest_until(stored: Iterable[Backup], moment: int) -> Backup | None:
     """Returns the last backup that was taken no later than `moment`, or None."""
     return max((each for each in stored if each.taken <= moment), default=None)
+
+
+def first_of_periods(times: Iterable[int], count: int, period_of: Callable[[int], Hashable]) -> list[int]:
+    """Returns the first time of each of the last `count` periods that have any.
+
+    Unlike a period's last backup, its first is never displaced, and reaches as far back as possible.
+    """
+    firsts = {period_of(each): each for each in sorted(times, reverse=True)}
+    return list(firsts.values())[:count]
 
 
 def unneeded_snapshots(

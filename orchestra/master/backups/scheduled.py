@@ -190,9 +190,9 @@ class ScheduledBackups:
         job = self._job(plan.Backup(plan.time_for_next(newest, now), last.series))
         due = plan.due_time(schedule, last.taken, now)
         if request is not None:
-            return replace(job, request=request)
+            return replace(job, request=request, is_by_hand=not due)
         if ledger.failure:
-            return replace(job, due=last.taken + 1 if due is None else due)
+            return replace(job, due=last.taken + 1 if due is None else due, is_by_hand=due is None)
         if ledger.synced != last.taken:
             return replace(job, is_survey=True)
         if due is None and (not ledger.backups or ledger.destination.location != str(job.location)):
@@ -319,6 +319,7 @@ class ScheduledBackups:
             full_copies=MasterAccess(server, credentials) if settings.volumes and not restic else None,
             ledger=self._ledger,
             keep_deleted_seconds=settings.keep_deleted_seconds,
+            keep_periods=settings.keep_periods,
             master=self._member.name,
         )
 

@@ -3,7 +3,7 @@
 import re
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from orchestra.master.backups.credentials import S3Credentials
@@ -34,6 +34,16 @@ class BucketAddress:
 
 Location = Path | BucketAddress
 
+
+class Periods(NamedTuple):
+    """For how many weeks and months the first backup of each is kept, besides the newest backups."""
+
+    weeks: int = 0
+    months: int = 0
+
+
+KEEP = 7
+KEEP_PERIODS = Periods(weeks=5, months=6)
 KEEP_DELETED_SECONDS = 30 * 86400
 
 
@@ -48,7 +58,7 @@ class BackupSettings:
 
     schedule: "Schedule"
     location: Location
-    # How many backups are kept. 0 keeps all.
+    # How many scheduled backups are kept. 0 keeps all.
     keep: int
     # Whether a backup also holds the images in Orchestra's own registry, and the data of persistent volumes.
     images: bool = False
@@ -60,6 +70,7 @@ class BackupSettings:
     keep_deleted_seconds: int = KEEP_DELETED_SECONDS
     # A stored setting always has this, in place of `password_file`.
     password: str = field(default="", repr=False)
+    keep_periods: Periods = field(default_factory=Periods)
 
     @property
     def has_password(self) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import UsageError
-from orchestra.master.backups.settings import BucketAddress, Location
+from orchestra.master.backups.settings import BucketAddress, Location, Periods
 
 if TYPE_CHECKING:
     from orchestra.objects.schedules import Schedule
@@ -51,9 +51,13 @@ def parse_backup_schedule(text: str, zone: str, prefix: str) -> "Schedule":
     return schedule
 
 
-def check_retention(keep: int, keep_deleted_seconds: float, prefix: str) -> None:
+def check_retention(keep: int, periods: Periods, keep_deleted_seconds: float, prefix: str) -> None:
     if keep < 0:
         raise UsageError(f"{prefix}keep must not be negative; 0 keeps all")
+    if min(periods) < 0:
+        raise UsageError(f"{prefix}keep-weekly and {prefix}keep-monthly must not be negative")
+    if any(periods) and not keep:
+        raise UsageError(f"{prefix}keep 0 keeps all backups, so it takes no number of weeks or months")
     if keep_deleted_seconds < 0:
         raise UsageError(f"{prefix}keep-deleted must not be negative")
 

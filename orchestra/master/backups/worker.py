@@ -117,18 +117,19 @@ def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
         adopted.lacks[:] = lacks
         return
     round_ = ledger.backups[-1].round if job.retried and ledger.backups else backup.taken
-    survey.enter_backup(
-        ledger, StoredBackup(taken=backup.taken, round=round_, size=backup.size, lacks=lacks), volumes
+    entry = StoredBackup(
+        taken=backup.taken, round=round_, size=backup.size, lacks=lacks, is_by_hand=job.is_by_hand
     )
+    survey.enter_backup(ledger, entry, volumes)
 
 
 async def _prune(
     job: BackupJob, ledger: Ledger, destination: BackupDestination, restic: "ResticBackup | None"
 ) -> str:
     """Deletes expired backups, and then the data that only they needed. Returns why that failed, or ""."""
-    for source in ledger.sources:
-        retention.trim(source)
-    expired = retention.expired(ledger, job.keep or retention.COPIES_MAX, job.keep_deleted_seconds)
+    retention.trim(ledger, job.keep_periods)
+    keep = job.keep or retention.COPIES_MAX
+    expired = retention.expired(ledger, keep, job.keep_periods, job.keep_deleted_seconds)
     try:
         for taken in sorted(expired):
             # If all backups are kept, only the ledger forgets them.

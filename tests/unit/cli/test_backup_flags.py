@@ -19,6 +19,8 @@ from orchestra.master.backups.credentials import S3Credentials, load_credentials
         ("--backup-to b --backup-time-zone Mars", "--backup-time-zone: unknown"),
         ("--backup-to b --backup-keep -1", "negative"),
         ("--backup-to b --backup-keep-deleted=-1h", "negative"),
+        ("--backup-to b --backup-keep-weekly=-1", "negative"),
+        ("--backup-to b --backup-keep 0 --backup-keep-monthly 3", "keeps all"),
         *(
             (f"--backup-to {text}", "s3://BUCKET/FOLDER")
             for text in (
@@ -61,3 +63,18 @@ def test_mistakes(line, said, monkeypatch):
 def test_forms_of_credentials(text, tmp_path):
     (tmp_path / "s3").write_text(text)
     assert load_credentials(str(tmp_path / "s3")) == S3Credentials("a", "b/+=", "")
+
+
+@pytest.mark.parametrize(
+    ("line", "keep", "periods"),
+    [
+        ("", 7, (5, 6)),
+        ("--backup-keep 7", 7, (0, 0)),
+        ("--backup-keep-monthly 12", 7, (5, 12)),
+        ("--backup-keep 14 --backup-keep-weekly 5", 14, (5, 0)),
+    ],
+)
+def test_an_explicit_keep_keeps_only_what_is_named(line, keep, periods):
+    parsed = parse(FLAGS, ["--backup-to=b", *line.split()])
+    settings = settings_of(parsed.options, parsed.given_flags).backups
+    assert (settings.keep, settings.keep_periods) == (keep, periods)

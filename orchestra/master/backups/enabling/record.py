@@ -7,7 +7,14 @@ from typing import Final
 from orchestra.base.errors import UsageError
 from orchestra.master.backups import validation
 from orchestra.master.backups.credentials import S3Credentials
-from orchestra.master.backups.settings import BackupSettings, Location, looks_like_address
+from orchestra.master.backups.settings import (
+    KEEP,
+    KEEP_PERIODS,
+    BackupSettings,
+    Location,
+    Periods,
+    looks_like_address,
+)
 from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.ledger_v1_pb2 import BackupSetting, Problem, StoredSetting
 from orchestra.pb.trust_v1_pb2 import MOVING
@@ -27,7 +34,11 @@ def settings_of(setting: BackupSetting) -> BackupSettings:
     password = setting.password
     if not password or not password.isprintable() or password != password.strip():
         raise UsageError("the backups' password must be one line of text, without spaces around it")
-    validation.check_retention(setting.keep, setting.keep_deleted_seconds, "--")
+    periods = Periods(setting.keep_weekly, setting.keep_monthly)
+    if setting.keep == KEEP and not (setting.HasField("keep_weekly") or setting.HasField("keep_monthly")):
+        # A setting that 0.7.0 has stored does not tell the default from a choice of the same number.
+        periods = KEEP_PERIODS
+    validation.check_retention(setting.keep, periods, setting.keep_deleted_seconds, "--")
     return BackupSettings(
         validation.parse_backup_schedule(setting.schedule, setting.time_zone, "--"),
         _location_of(setting),
@@ -36,6 +47,7 @@ def settings_of(setting: BackupSetting) -> BackupSettings:
         setting.volumes,
         keep_deleted_seconds=setting.keep_deleted_seconds,
         password=password,
+        keep_periods=periods,
     )
 
 

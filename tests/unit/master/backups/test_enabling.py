@@ -78,3 +78,11 @@ def test_an_old_master_is_an_obstacle_and_a_silent_one_only_a_doubt():
     assert "master down does not answer" in doubt
     (obstacle,) = obstacles(checks | {"old": NotSupported("unknown method")})
     assert "master old is too old" in obstacle
+
+
+@pytest.mark.parametrize(
+    ("fields", "periods"),
+    [({"keep": 7}, (5, 6)), ({"keep": 3}, (0, 0)), ({"keep": 7, "keep_weekly": 0}, (0, 0))],
+)
+def test_a_stored_default_of_seven_gains_weeks_and_months(fields, periods):
+    assert record.settings_of(BackupSetting(**FIELDS | fields)).keep_periods == periods

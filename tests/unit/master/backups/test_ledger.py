@@ -10,6 +10,7 @@ from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
 from orchestra.master.backups.restic.scrubbing import next_share
+from orchestra.master.backups.settings import KEEP, KEEP_PERIODS, Periods
 from orchestra.master.backups.survey import adopt, enter_backup, forget_future
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.volumes.backups import SavedVolume
@@ -31,16 +32,17 @@ def in_restic(data, snapshot):
 
 
 class Nights:
-    def __init__(self, keep):
+    def __init__(self, keep, periods=None):
         self.keep = keep
+        self.periods = periods or Periods()
         self.ledger = Ledger()
         self.now = 0
         # The destination: each file's volumes, by its time.
         self.files = {}
         self.unreadable = set()
 
-    def back_up(self, volumes, days=1, lacks=(), stopped=()):
-        self.now += days * DAY
+    def back_up(self, volumes, days=1, lacks=(), stopped=(), **fields):
+        self.now += round(days * DAY)
         horizon = forget_future(self.ledger, self.now)
         for taken in sorted(
             self.files.keys() - self.unreadable - {each.taken for each in self.ledger.backups}
@@ -50,10 +52,11 @@ class Nights:
         self.files[self.now] = volumes
         entries.enroll(self.ledger, volumes)
         entries.mark_gone(self.ledger, volumes, self.now, stopped)
-        enter_backup(self.ledger, StoredBackup(taken=self.now, round=self.now, lacks=lacks), volumes)
-        for source in self.ledger.sources:
-            retention.trim(source)
-        expired = retention.expired(self.ledger, self.keep, HOLD)
+        enter_backup(
+            self.ledger, StoredBackup(taken=self.now, round=self.now, lacks=lacks, **fields), volumes
+        )
+        retention.trim(self.ledger, self.periods)
+        expired = retention.expired(self.ledger, self.keep, self.periods, HOLD)
         entries.forget_backups(self.ledger, expired)
         for taken in expired:
             del self.files[taken]
@@ -147,6 +150,42 @@ def test_a_last_good_backup_stays_when_it_becomes_readable(later):
     nights.unreadable = set()
     nights.back_up(later, days=40)
     assert nights.days() == [1, 42]
+
+
+def test_by_default_a_year_leaves_a_week_and_the_first_of_weeks_and_months():
+    nights = Nights(KEEP, KEEP_PERIODS)
+    for _ in range(364):
+        nights.back_up({A: GOOD})
+    # Day 181 is 1 July 1970, and day 333 a Monday.
+    months, weeks = [181, 212, 243, 273, 304, 334], [333, 340, 347, 354]
+    assert nights.days() == sorted([*months, *weeks, *range(358, 365)])
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_good_backup_from_a_week_a_month_and_three_months_ago_is_always_there(seed):
+    rng = random.Random(seed)
+    nights = Nights(KEEP, KEEP_PERIODS)
+    nights.back_up({A: GOOD, B: GOOD})
+    for _ in range(250):
+        nights.back_up({A: rng.choice((GOOD, GOOD, FAILED, FLAWED, EMPTY)), B: GOOD})
+        good = [taken for taken, volumes in nights.files.items() if volumes[A] is GOOD]
+        for age, slack in ((7, 21), (30, 45), (90, 45)):
+            moment = nights.now - age * DAY
+            assert moment < DAY or any(moment - slack * DAY < taken <= moment for taken in good)
+        assert len(nights.files) < 36
+
+
+@pytest.mark.parametrize("data", [GOOD, FAILED, EMPTY])
+def test_backups_by_hand_push_out_only_each_other_and_then_age(data):
+    nights = Nights(keep=3)
+    for _ in range(5):
+        nights.back_up({A: GOOD})
+    for _ in range(10):
+        nights.back_up({A: data}, days=0.01, is_by_hand=True)
+    assert (nights.days(), len(nights.files)) == ([3, 4, 5], 6)
+    for _ in range(40):
+        nights.back_up({A: GOOD})
+    assert nights.days() == [43, 44, 45]
 
 
 def test_a_fresh_database_is_reported_until_it_is_accepted():
