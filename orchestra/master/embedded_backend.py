@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from orchestra.api.etcd.server import EtcdServer
     from orchestra.master.backups.enabling.runner import EnabledBackups
     from orchestra.master.backups.scheduled import ScheduledBackups
+    from orchestra.master.local_snapshots import LocalSnapshots
     from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
 log = get_logger("master")
@@ -53,6 +54,9 @@ _ETCD_API_STOP_GRACE_SECONDS = 0.5
 # An empty file in the data directory. It exists from the first step of `orchestra cluster secure` until
 # Raft's log and snapshots hold no unencrypted Secrets, so that a master that restarts finishes the cleanup.
 _UNENCRYPTED_FILES_MARKER = "plain-secrets-remain"
+_LOCAL_SNAPSHOTS = "local-snapshots"
+# The first local snapshot waits this long, so that it does not slow the start.
+_LOCAL_SNAPSHOTS_DELAY_SECONDS = 60
 # The authorization rules for calls from other masters: every method needs the right to connect as a peer.
 _PEER_RULES = {
     path_of(method): requires_right(CONNECT_PEER)
@@ -87,6 +91,7 @@ class EmbeddedBackend:
             conditions=self._health.conditions,
             connected=transport.connected if transport else None,
         )
+        self._snapshots: LocalSnapshots | None = None
         # Without --backup-to, it is None until this master leads a cluster that has a stored setting.
         self._backups: ScheduledBackups | EnabledBackups | None = None
         if settings.backups is not None:
@@ -187,6 +192,23 @@ class EmbeddedBackend:
             supervisor.start("promotion", self._own_member.promote)
         if self._gate is not None:
             supervisor.start("old-files", self._replace_unencrypted_files)
+            supervisor.start("local-snapshots", self._keep_local_snapshots)
+
+    async def _local_snapshots(self) -> "LocalSnapshots":
+        await import_in_thread("orchestra.master.local_snapshots")
+        from orchestra.master.local_snapshots import LocalSnapshots
+
+        if self._snapshots is None:
+            folder = self._settings.data_dir / _LOCAL_SNAPSHOTS
+            self._snapshots = LocalSnapshots(folder, self._member, SystemClock())
+        return self._snapshots
+
+    async def _keep_local_snapshots(self) -> None:
+        await asyncio.sleep(_LOCAL_SNAPSHOTS_DELAY_SECONDS)
+        keys = self.gate.keys
+        # A snapshot from before the keyring's creation would be restored as an open cluster.
+        await keys.wait_until(lambda: keys.has_keyring or not keys.is_secure)
+        await (await self._local_snapshots()).run()
 
     async def _replace_unencrypted_files(self) -> None:
         """Once an insecure cluster is made secure, removes the Raft files that hold unencrypted Secrets."""
@@ -204,6 +226,7 @@ class EmbeddedBackend:
         # snapshot needs a log that has grown since the last one, so it is given a way to make a dummy write.
         make_dummy_write = self.gate.credential_cache.bump_revision
         await self._member.snapshots.replace_files(make_dummy_write)
+        await (await self._local_snapshots()).remove_all()
         await asyncio.to_thread(marker.unlink)
         log.info("replaced the files that held Secrets in plain text")
 

@@ -161,6 +161,8 @@ async def test_closing_a_cluster_takes_its_secrets_out_of_files_and_backups(tmp_
         await master.good(CREATE)
         assert "orchestra cluster secure" in (await master.run("token create"))[2]
         await master.good(f"snapshot save {tmp_path}/before")
+        await (await master.backend._local_snapshots()).save_if_due()
+        assert files_with(tmp_path / "m1/local-snapshots", b"correct-horse")
         await master.good("cluster secure --prepare")
         assert (await master.owner.whoami()).name == "system:unsecured"
         await master.good("cluster secure")
