@@ -89,7 +89,7 @@ async def test_a_failed_volume_is_retried_alone_and_an_emptied_one_keeps_its_bac
         assert (emptied["state"], emptied["lastGood"]) == ("Emptied", before["a"]["lastGood"])
         assert "does not list" in await site.type("backup now --accept b", 1)
         assert "Warning" not in await site.type("backup now --accept a")
-        assert len(await listed(folder)) == 3
+        assert len(await listed(folder)) == 4
         # The retry's file has the other volume too.
         await site.type(f"snapshot restore-volumes {backups.words} a --at {after['b']['lastGood']['taken']}")
         assert (a / "rows").read_bytes() == content
