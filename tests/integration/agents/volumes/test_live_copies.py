@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.volumes.copier.live import changes, inotify
+from orchestra_agent.volumes.copier.live import changes, fanotify, inotify
 from orchestra_agent.volumes.copier.live.changes import is_settled, tracking
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.pause import paused
@@ -130,6 +130,44 @@ def test_events_alone_report_each_change(home, monkeypatch, seed):
             after = facts(home / "data")
             assert {name for name in after if before.get(name) != after[name]} <= reported
             assert not any(tracker.has(bytes(name)) for name in before.keys() - after.keys())
+
+
+@pytest.mark.parametrize("has_fanotify", [True, False])
+@pytest.mark.parametrize("link", ["data/link", "data/new/link", "data/cache/link"])
+async def test_a_write_through_a_short_lived_hard_link_is_reported(home, monkeypatch, link, has_fanotify):
+    if not has_fanotify:
+        # The kernel refuses these flags.
+        monkeypatch.setattr(fanotify, "_INIT_FLAGS", -1)
+    monkeypatch.setattr(changes, "SETTLED_NS", 5 * 10**7)
+    file = home / "data/folder/file"
+    file.parent.mkdir()
+    (home / "data/cache").mkdir()
+    file.write_text("old")
+    await until(lambda: is_settled(file.stat()))
+    with tracking(home / "data", CopyPolicy(excludes=["cache"] if "cache" in link else [])) as tracker:
+        assert tracker.take_changes() == []
+        (home / link).parent.mkdir(exist_ok=True)
+        os.link(file, home / link)
+        (home / link).write_text("new")
+        (home / link).unlink()
+        assert b"folder/file" in tracker.take_changes()
+
+
+@needs_root
+@needs("mke2fs")
+def test_temporary_files_do_not_make_the_pause_compare_all_files(home_on, monkeypatch):
+    monkeypatch.setattr(changes, "SETTLED_NS", -1)
+    data = home_on("ext4", 16) / "data"
+    (data / "untouched").touch()
+    looked_at = []
+    lstat = os.lstat
+    with tracking(data, CopyPolicy()) as tracker:
+        tracker.take_changes()
+        (data / "journal").touch()
+        (data / "journal").unlink()
+        monkeypatch.setattr(os, "lstat", lambda path, **how: looked_at.append(path) or lstat(path, **how))
+        assert tracker.take_changes() == [b""]
+    assert (b"journal" in looked_at, b"untouched" in looked_at) == (True, False)
 
 
 @pytest.mark.parametrize("version", [1, 2])

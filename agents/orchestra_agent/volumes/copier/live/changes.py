@@ -1,7 +1,8 @@
 """Tracks which files of a tree have changed, without listing the whole tree again.
 
-The tracker keeps an index with the version of each file. inotify and /proc tell which files to compare with
-it. Where they cannot be relied on, all files are compared, which is slower but gives the same result.
+The tracker keeps an index with the version of each file. inotify, fanotify and /proc tell which files to
+compare with it. Where they cannot be relied on, all files are compared, which is slower but gives the same
+result.
 """
 
 import contextlib
@@ -17,6 +18,7 @@ from typing import Final
 
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier import tree
+from orchestra_agent.volumes.copier.live.fanotify import InodeWatch
 from orchestra_agent.volumes.copier.live.inotify import FolderWatches
 from orchestra_agent.volumes.copier.live.open_files import find_open_files
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
@@ -63,18 +65,25 @@ def _version(status: os.stat_result) -> bytes:
 @contextlib.contextmanager
 def tracking(root: Path, policy: CopyPolicy) -> Iterator["ChangeTracker"]:
     """Tracks the changes below `root` during a block. Raises: OrchestraError, OSError."""
-    with tree.opened(root, os.O_PATH | os.O_DIRECTORY) as fd, contextlib.closing(FolderWatches()) as watches:
-        yield ChangeTracker(root, fd, watches, policy)
+    with (
+        tree.opened(root, os.O_PATH | os.O_DIRECTORY) as fd,
+        contextlib.closing(FolderWatches()) as watches,
+        contextlib.closing(InodeWatch()) as inodes,
+    ):
+        yield ChangeTracker(root, fd, watches, inodes, policy)
 
 
 class ChangeTracker:
     """Paths are relative to the root, whose own path is empty. The methods raise OrchestraError."""
 
-    def __init__(self, root: Path, root_fd: int, watches: FolderWatches, policy: CopyPolicy) -> None:
+    def __init__(
+        self, root: Path, root_fd: int, watches: FolderWatches, inodes: InodeWatch, policy: CopyPolicy
+    ) -> None:
         self.root = root.resolve()
         self._root_fd = root_fd
         self._root_status = os.fstat(root_fd)
         self._watches = watches
+        self._inodes = inodes
         self._policy = policy
         file_system, self._device = file_system_of(root)
         self._is_local = file_system in _LOCAL_TYPES
@@ -90,14 +99,14 @@ class ChangeTracker:
         # The inodes with hard links that have changed, or gained or lost a path. All paths are reported.
         self._changed_inodes: set[bytes] = set()
         self._has_reported = False
-        # The paths that were open for writing or mapped at some time.
+        # The paths that were open for writing, mapped or linked at some time.
         self._open_paths: set[bytes] = set()
         # The mapped files with dirty pages, which change without getting new times, and the versions of
         # those whose pages we have cleaned.
         self._dirty_mapped: set[bytes] = set()
         self._synced: set[bytes] = set()
         self._add_tree(b"", is_change=False)
-        self._find_open_files()
+        self._find_written_files()
 
     def has(self, path: bytes) -> bool:
         """Whether a path existed when the changes were last taken."""
@@ -157,10 +166,12 @@ class ChangeTracker:
         self._pending |= self._unsettled | self._dirty_mapped
         self._unsettled = set()
         self._dirty_mapped = set()
-        self._find_open_files()
+        if not self._has_reported and self._is_local:
+            self._inodes.start(self._root_fd)
+        may_miss_links = not self._find_written_files()
         self._pending |= self._dirty_mapped
-        # The first call follows hours of copying, and also finds writes through hard links outside the tree.
-        self._refresh(compares_all=not self._has_reported)
+        # The first call follows hours of copying, in which the inodes were not watched.
+        self._refresh(compares_all=not self._has_reported, may_miss_links=may_miss_links)
         self._has_reported = True
         links = set(self._paths_of(self._changed_inodes)) - self._pending
         self._compare_paths(links, ())
@@ -195,12 +206,17 @@ class ChangeTracker:
             self._synced.add(_version(item.status))
             self._dirty_mapped.remove(item.entry.path)
 
-    def _find_open_files(self) -> None:
+    def _find_written_files(self) -> bool:
+        """Finds the files that change without an event for their path. False if it knows only open ones."""
         writable, mapped = find_open_files(self._device if self._is_local else "")
-        for path, version in self._paths_of({each.to_bytes(8) for each in writable | mapped}).items():
+        # In this order, a file that is closed meanwhile is in one of the two.
+        closed = self._inodes.take()
+        inodes = writable | mapped | (closed or set())
+        for path, version in self._paths_of({each.to_bytes(8) for each in inodes}).items():
             self._open_paths.add(path)
             if int.from_bytes(version[_INODE]) in mapped and version not in self._synced:
                 self._dirty_mapped.add(path)
+        return closed is not None
 
     def _paths_of(self, inodes: Collection[bytes]) -> dict[bytes, bytes]:
         """Returns the paths of these inodes, with their versions. It reads the whole index."""
@@ -216,11 +232,14 @@ class ChangeTracker:
     def _note_links(self, versions: Iterable[bytes]) -> None:
         self._changed_inodes.update(each[_INODE] for each in versions if each and each[_IS_LINKED])
 
-    def _refresh(self, *, compares_all: bool) -> bool:
+    def _refresh(self, *, compares_all: bool, may_miss_links: bool = False) -> bool:
         """Updates the index, and returns whether it has changed."""
         events = self._watches.take()
         reported = {path for path in events.paths if not self._policy.is_excluded(path)}
         self._pending |= reported | set(map(os.path.dirname, reported))
+        # Any new name, or one in an excluded directory, may have been a hard link to any file.
+        if may_miss_links and (events.has_new_names or self._policy.excludes or self._policy.only):
+            compares_all = True
         if events.is_complete and self._is_local and self._sees_open_files and not compares_all:
             return self._compare_paths(self._pending | self._open_paths, events.new_folders)
         differs = False

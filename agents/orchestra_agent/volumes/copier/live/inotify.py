@@ -32,6 +32,7 @@ class Events:
     paths: set[bytes] = field(default_factory=set)
     # The directories that were created, or moved to their path.
     new_folders: set[bytes] = field(default_factory=set)
+    has_new_names: bool = False
     is_complete: bool = True
 
 
@@ -105,5 +106,7 @@ class FolderWatches:
             name = data[offset - length : offset].rstrip(b"\0")
             path = os.path.join(self._folders[watch], name) if name else self._folders[watch]
             self._events.paths.add(path)
-            if mask & _IN_ISDIR and mask & _IN_MOVED_TO_OR_CREATE:
-                self._events.new_folders.add(path)
+            if mask & _IN_MOVED_TO_OR_CREATE:
+                self._events.has_new_names = True
+                if mask & _IN_ISDIR:
+                    self._events.new_folders.add(path)
