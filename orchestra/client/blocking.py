@@ -95,7 +95,8 @@ class BlockingReader:
     ) -> int:
         """Runs a command in a container, without stdin, and returns its exit code.
 
-        `write` gets the command's stdout, and `write_error` its stderr.
+        `write` gets the command's stdout, and `write_error` its stderr. If the connection ends, the command
+        keeps running.
 
         Raises: BlockingCallError only if the command has certainly not started, and otherwise ApiError.
         """
@@ -106,6 +107,7 @@ class BlockingReader:
         request.open.pod = pod.metadata.name
         request.open.container = container
         request.open.exec.command.extend(command)
+        request.open.exec.outlasts_call = request.open.exec.discards_output = True
         answers = self._connected().stream(
             "/orchestra.streams.v1.Streams/Open", request.SerializeToString(), self._metadata()
         )

@@ -3,6 +3,8 @@
 import asyncio
 import io
 import os
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -158,6 +160,26 @@ async def test_a_caller_that_leaves_ends_its_command(client: Client) -> None:
         await said(command, b"there\n")
         assert processes_with(f"9{MARK}")
     await ended(f"9{MARK}")
+
+
+@pytest.mark.parametrize("flags", [[], ["-i"]])
+async def test_a_command_outlives_orchestra_exec(
+    cluster: LocalCluster, client: Client, flags: list[str]
+) -> None:
+    # After the client's end, it writes more than a pipe holds.
+    file = f"${{TMPDIR:-/tmp}}/finished{MARK}{len(flags)}"
+    script = f"echo there; until [ -e {file}.go ]; do sleep 0.05; done; seq 50000 && touch {file}"
+    words = ["exec", f"--server={cluster.server}", *flags, "sleeper", "--", "sh", "-c", script]
+    process = await asyncio.create_subprocess_exec(
+        sys.executable, "-m", "orchestra", *words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE
+    )
+    assert process.stdout is not None
+    assert await process.stdout.readline() == b"there\n"
+    process.kill()
+    await process.communicate()
+    script = f"touch {file}.go; until [ -e {file} ]; do sleep 0.05; done"
+    async with client.exec("default", "sleeper", ["sh", "-c", script]) as waiting:
+        assert (await asyncio.wait_for(waiting.communicate(), DEADLINE_SECONDS)).exit_code == 0
 
 
 async def test_callers_that_disconnect_leave_no_processes(cluster: LocalCluster, client: Client) -> None:

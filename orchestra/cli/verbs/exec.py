@@ -57,6 +57,7 @@ async def _exec_on_event_loop(session: Session, pod: core.Pod, container: str, c
         stdin=options.stdin,
         tty=tty,
         size=terminal_size(stdin_fd),
+        keep_running=not tty,
     )
     exit_code = await run_exchange(session, exchange, stdin_fd, tty=tty)
     return exit_code or 0
