@@ -8,7 +8,7 @@ one that `--context` names.
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, PASSWORD_FLAG, S3_FLAGS
 from orchestra.cli.flags import Flag
-from orchestra.cli.verbs import fleet_commands
+from orchestra.cli.verbs import fleet_commands, fleet_run
 
 _COMMON_FLAGS = (
     Flag(
@@ -17,7 +17,7 @@ _COMMON_FLAGS = (
         "f",
     ),
     Flag("ssh-config", "The file for ssh -F (default: ~/.ssh/config)."),
-    Flag("sudo-password-stdin", "Read the password for sudo from standard input.", type="bool"),
+    Flag("sudo-password-stdin", "Read the password for sudo from the first line of input.", type="bool"),
     Flag("timeout", "How long each step may take on a host.", type="duration", default=300.0),
 )
 _DRY_RUN = Flag("dry-run", "Only print what would be done.", type="bool")
@@ -168,11 +168,11 @@ COMMANDS = (
             Command(
                 "fleet run",
                 "Run a command on the named hosts, or on all. If only one argument follows --, it is run as "
-                "a shell script.",
+                "a shell script. Each host gets the whole standard input.",
                 "[HOST...] [options] -- COMMAND",
                 (*_COMMON_FLAGS, Flag("sudo", "Run the command as root.", type="bool")),
                 "orchestra fleet run --sudo -- apt-get update",
-                fleet_commands.run,
+                fleet_run.run,
                 takes_command=True,
                 names_fleet=True,
             ),

@@ -4,7 +4,6 @@ When a step fails on a host, the error is recorded in the host's `failure`, and 
 other hosts. It reports the failed hosts at its end.
 """
 
-import shlex
 import sys
 from collections.abc import Collection, Mapping, Sequence
 from functools import partial
@@ -17,7 +16,12 @@ from orchestra.cli.install.questions import confirm
 from orchestra.cli.kubeconfig.renewal import KnownCluster, remove_entries, renew_entries
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.fleet_setup import backup_to_restore, connect_to_fleet, load_fleet
+from orchestra.cli.verbs.fleet_setup import (
+    backup_to_restore,
+    connect_to_fleet,
+    load_existing_fleet,
+    load_fleet,
+)
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
 from orchestra.hosts.fleet import firewalls, removal
@@ -41,13 +45,6 @@ from orchestra.objects.pods.readiness import is_ready
 
 if TYPE_CHECKING:
     from orchestra.pb import core
-
-
-def _load_existing_fleet(session: Session) -> SavedFleet:
-    """Loads the fleet. Raises OrchestraError if it is saved, and -f names only hosts that it lacks."""
-    saved = load_fleet(session)
-    saved.check_is_same()
-    return saved
 
 
 def _check_no_host_failed(
@@ -93,14 +90,11 @@ async def _launch(session: Session, saved: SavedFleet, masters: int, *, are_adde
         # A saved host may now have another address, and must keep its saved settings.
         await saved.recognize(fleet, are_added=are_added)
         bundles = BundleBuilder(options.release, say=fleet.print_line)
-        # The nodes of these hosts lose the labels that an earlier run has set and the file no longer lists.
-        hosts_in_file = {*map(target_and_port, saved.given)} if options.filename else set()
         launch = Launch(
             fleet,
             bundles,
             RollingChanges(fleet, options.settle),
             restore,
-            hosts_in_file,
             wants_mirrors=options.mirrored or (restore is not None and restore.has_mirrored_volumes),
             is_dry_run=options.dry_run,
         )
@@ -180,7 +174,7 @@ async def _inspect_hosts(fleet: FleetOperation) -> None:
 async def status(session: Session) -> int:
     """Prints a row for each host and each other machine of the cluster. Returns 1 unless all are healthy."""
     session.reject_arguments()
-    async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
+    async with connect_to_fleet(session, load_existing_fleet(session), changes=False) as fleet:
         await _inspect_hosts(fleet)
         members = {}
         nodes = {}
@@ -281,7 +275,7 @@ async def upgrade(session: Session) -> int:
         else:
             remote.show_step(f"runs {remote.installed.release} already")
 
-    async with connect_to_fleet(session, _load_existing_fleet(session), changes=not options.dry_run) as fleet:
+    async with connect_to_fleet(session, load_existing_fleet(session), changes=not options.dry_run) as fleet:
         await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.arguments)
         bundles = BundleBuilder(options.to, say=fleet.print_line)
@@ -298,7 +292,7 @@ async def reboot(session: Session) -> int:
     options = session.options
     if options.all == bool(session.arguments):
         raise UsageError("name the hosts to reboot, or use --all")
-    async with connect_to_fleet(session, _load_existing_fleet(session)) as fleet:
+    async with connect_to_fleet(session, load_existing_fleet(session)) as fleet:
         await _inspect_hosts(fleet)
         remotes = fleet.select_hosts(session.arguments)
         await RollingChanges(fleet, options.settle, force=options.force).reboot(remotes)
@@ -312,7 +306,7 @@ async def remove(session: Session) -> int:
     if not session.arguments:
         raise UsageError("name the hosts to remove")
     options = session.options
-    saved = _load_existing_fleet(session)
+    saved = load_existing_fleet(session)
     async with connect_to_fleet(session, saved) as fleet:
         await _inspect_hosts(fleet)
         # The list of hosts may have been lost with the machine that is removed now.
@@ -355,7 +349,7 @@ async def reset(session: Session) -> int:
     """Uninstalls Orchestra on all hosts, after the user has confirmed it."""
     session.reject_arguments()
     options = session.options
-    saved = _load_existing_fleet(session)
+    saved = load_existing_fleet(session)
     if not options.yes:
         hosts = ", ".join(host.target for host in saved.hosts)
         lost = "objects and volumes" if options.delete_data else "objects"
@@ -397,28 +391,3 @@ async def _check_fleet_covers_cluster(fleet: FleetOperation, *, force: bool) -> 
         )
     if unlisted:
         fleet.print_line(f"warning: Orchestra stays on {abbreviate_names(list(unlisted))}")
-
-
-async def run(session: Session) -> int:
-    """Runs a command on hosts, and prints each host's output as one block."""
-    if not session.trailing_arguments:
-        raise UsageError("name the command after --, as in: orchestra fleet run -- uptime")
-    script = (
-        session.trailing_arguments[0]
-        if len(session.trailing_arguments) == 1
-        else shlex.join(session.trailing_arguments)
-    )
-
-    async def work(remote: RemoteHost) -> None:
-        result = await remote.shell.run(
-            script, root=session.options.sudo, seconds=remote.timeout_seconds, check=False
-        )
-        remote.show_note(result.out)
-        remote.show_note(result.err)
-        if result.code:
-            raise OrchestraError(f"exit code {result.code}")
-
-    async with connect_to_fleet(session, _load_existing_fleet(session), changes=False) as fleet:
-        remotes = fleet.select_hosts(session.arguments)
-        await fleet.run_on_each(remotes, work)
-    return 1 if any(each.failure for each in remotes) else 0

@@ -63,6 +63,19 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
     return saved
 
 
+def load_existing_fleet(session: Session) -> SavedFleet:
+    """Loads the fleet. Raises OrchestraError if it is saved, and -f names only hosts that it lacks."""
+    saved = load_fleet(session)
+    saved.check_is_same()
+    return saved
+
+
+def _read_password_line() -> bytes:
+    """Reads without a buffer, because the rest of standard input belongs to the command of `fleet run`."""
+    with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as stdin:
+        return stdin.readline()
+
+
 @asynccontextmanager
 async def connect_to_fleet(
     session: Session, saved: SavedFleet, *, changes: bool = True
@@ -79,7 +92,7 @@ async def connect_to_fleet(
         with progress.paused():
             return getpass.getpass(prompt)
 
-    line = sys.stdin.buffer.readline() if options.sudo_password_stdin else b""
+    line = _read_password_line() if options.sudo_password_stdin else b""
     # PowerShell may begin piped text with a byte-order mark.
     piped_password = line.decode("utf-8-sig", "surrogateescape").rstrip("\r\n")
 

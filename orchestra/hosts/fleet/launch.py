@@ -1,7 +1,7 @@
 """Implements `orchestra fleet up` and `fleet add`: checks hosts, installs Orchestra, and joins them."""
 
 import json
-from collections.abc import Awaitable, Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -17,7 +17,7 @@ from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.master_files import ensure_master_files
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Settings
-from orchestra.hosts.fleet.remote import RemoteHost
+from orchestra.hosts.fleet.remote import RemoteHost, settings_path
 from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
@@ -44,10 +44,6 @@ class Launch:
     changes: RollingChanges
     # The backup from which a new cluster is restored, if there is one.
     restore: FleetRestore | None = None
-    # The (SSH host name, port) of each host that this command has read from an inventory file. The node of
-    # such a host loses the labels that an earlier run has set and that the file no longer lists. A host that
-    # is named only on the command line keeps its labels, because the user need not repeat them there.
-    hosts_in_file: Collection[tuple[str, int]] = ()
     # Asks the user whether to run a finding's automatic fix. None means that nobody can be asked.
     ask_to_fix: Callable[[Finding], Awaitable[bool]] | None = None
     # The flag that makes the command run all fixes, for messages.
@@ -261,17 +257,17 @@ class Launch:
         return await mesh.check_paths()
 
     def _label_patch(self, remote: RemoteHost, node: core.Node) -> dict[str, object] | None:
-        """Returns the merge patch for a node's restricted labels, or None if they need no change."""
+        """Returns the merge patch for a node's restricted labels, or None if they need no change.
+
+        Only an inventory file removes labels, because the user need not repeat them on the command line.
+        """
         if AGENT not in remote.host.roles:
             return None
-        return label_patch(remote.host, node, prune=plans.target_and_port(remote.host) in self.hosts_in_file)
+        return label_patch(remote.host, node, prune=remote.is_from_inventory)
 
     async def _label_node(self, remote: RemoteHost) -> None:
         """Brings the restricted labels of a host's node in line with the inventory."""
-        if (
-            not restricted_labels(remote.host)
-            and plans.target_and_port(remote.host) not in self.hosts_in_file
-        ):
+        if not restricted_labels(remote.host) and not remote.is_from_inventory:
             return
         cluster = self.fleet.cluster
         node = await cluster.get_node(remote.name)
@@ -319,6 +315,8 @@ class Launch:
         await ensure_master_files(remote, self.fleet.working)
         if self._survey.needs_mesh or remote.facts.is_in_mesh:
             await ensure_wireguard(self.bundles, remote)
+        for role, settings in remote.installed.settings.items():
+            await remote.record_settings(role, settings)
         await remote.record_addresses()
         if MASTER in await _stopped_roles(remote) and not remote.has_moved:
             await self.start(remote, MASTER, remote.desired_settings(MASTER))
@@ -426,6 +424,14 @@ async def _report_findings(remote: RemoteHost, findings: Sequence[Finding], fix_
             faults.append(f"{why}: to change that, run `orchestra uninstall` first")
         else:
             faults.append(f"{why}: take it out with `orchestra fleet remove`, and add it again")
+    for role in remote.installed.roles:
+        if conflicts := remote.conflicting_edits(role):
+            faults.append(
+                f"{settings_path(role)} was edited, and the inventory has another value for "
+                f"{', '.join(conflicts)}: make them agree, or delete the flag in one of the two"
+            )
+        elif (remote.is_from_inventory or not remote.host.is_local) and (edited := remote.edits_of(role)):
+            remote.show_note(f"keeps your edits of {settings_path(role)}: {', '.join(edited)}")
     if faults:
         raise OrchestraError("\nerror: ".join(faults))
 

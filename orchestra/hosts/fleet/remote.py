@@ -3,8 +3,8 @@
 import asyncio
 import contextlib
 import json
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field, replace
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from posixpath import basename
 from typing import Final
@@ -13,7 +13,7 @@ from orchestra.base.addresses import API_PORT
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.fleet import preflight
+from orchestra.hosts.fleet import edits, preflight
 from orchestra.hosts.fleet.bundles.releases import CURRENT, PREVIOUS, PROGRAM, ROOT
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.labels import labels_of
@@ -31,13 +31,14 @@ from orchestra.hosts.services.layout import AGENT, FIREWALL_RECORD, MASTER, ROLE
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.syntax.yaml_writer import yaml_text
 
 # This file exists on a host from the start of an upgrade or reconfiguration until the restarted services are
 # healthy. It names the release to roll back to.
 _FALLBACK_FILE: Final = f"{ROOT}/fallback"
 # Has `Installation.detected_address`, a comma, and `Installation.mesh_address`. One LAN needs no such file.
 ADDRESSES_FILE: Final = f"{ROOT}/addresses"
+# The `SettingsRecord` of each role, as JSON.
+RECORD_FILES: Final = {role: f"{ROOT}/{role}-settings" for role in ROLES}
 # For each path, prints the link's target or the file's content, or nothing if it is missing, and then a NUL.
 _READ_SCRIPT: Final = r"""
 for path; do
@@ -62,7 +63,7 @@ ORCHESTRA_TOKEN=$(cat) ORCHESTRA_CA_FILE=$file "$1" auth whoami -o json"""
 # The first line of a configuration file. It begins with GENERATED_MARK, unlike a file that a user has
 # written.
 GENERATED_MARK: Final = "# `orchestra "
-_INVENTORY_HEAD: Final = f"{GENERATED_MARK}fleet up` writes this file: change the inventory instead.\n"
+_INVENTORY_HEAD: Final = f"{GENERATED_MARK}fleet up` wrote this file, and keeps the flags that you add.\n"
 LOCAL_HEAD: Final = f"{GENERATED_MARK}install` wrote this file, and keeps the flags that you add.\n"
 _POLL_SECONDS: Final = 0.5
 # A command on the host gets this much more time than its own --timeout, so that it can report that timeout.
@@ -114,6 +115,15 @@ class RemoteHost:
     has_new_variables: bool = False
     # Whether the host is uninstalled except for its releases, which `removal.finish` deletes.
     has_releases_to_remove: bool = False
+    # Whether `host` comes from an inventory file that this command has read.
+    is_from_inventory: bool = False
+    # The host's entry as this computer has saved it, unless that is only a copy of the host's own files.
+    saved_host: InventoryHost | None = None
+    # The flags of each role that the command line sets. They count as edits.
+    requested_flags: Mapping[str, Collection[str]] = field(default_factory=dict)
+    # The text of each role's configuration file, and its record if the host has one.
+    _texts: dict[str, str] = field(default_factory=dict)
+    _records: dict[str, edits.SettingsRecord] = field(default_factory=dict)
 
     @property
     def display_name(self) -> str:
@@ -189,8 +199,41 @@ class RemoteHost:
         )
 
     def desired_settings(self, role: str) -> Settings:
-        """Returns the settings that the inventory gives one of the host's roles."""
+        """Returns the settings that the inventory gives one of the host's roles, with the owner's edits."""
+        return edits.with_edits(self._generated(role), self.edits_of(role))
+
+    def _generated(self, role: str) -> Settings:
         return settings_across_sites(role, self.host, self.address, self.installed)
+
+    def _record(self, role: str) -> edits.SettingsRecord:
+        """Returns the role's record. Releases up to 0.7.0 wrote none, so then it is reconstructed."""
+        if role in self._records:
+            return self._records[role]
+        installed = self.installed
+        host = self.saved_host or replace(self.host, address="", master={}, agent={})
+        generated = dict(settings_across_sites(role, host, installed.address, installed))
+        if self.saved_host is None:
+            derived = installed.settings[role].keys() & {"address", "local-master", FOLLOW_ADDRESS}
+            generated.update((flag, installed.settings[role][flag]) for flag in derived)
+        return edits.SettingsRecord(generated)
+
+    def edits_of(self, role: str) -> Settings:
+        """Returns the owner's edits of a role's configuration file."""
+        generated = self._generated(role)
+        requested = {flag: generated.get(flag) for flag in self.requested_flags.get(role, ())}
+        if role not in self.installed.settings:
+            return requested
+        installed = self.installed.settings[role]
+        kept = edits.kept_edits(
+            self._record(role), installed, generated, is_from_inventory=self.is_from_inventory
+        )
+        return {**kept, **requested}
+
+    def conflicting_edits(self, role: str) -> list[str]:
+        """Returns the flags of an installed role that both the owner and the inventory file have changed."""
+        if not self.is_from_inventory:
+            return []
+        return edits.conflicts(self._record(role), self.edits_of(role), self._generated(role))
 
     def moved_master_settings(self) -> Settings:
         """Returns the master's installed settings, with only the changes that its new address needs."""
@@ -230,14 +273,14 @@ class RemoteHost:
         If the inventory entry `host` has no name or no roles, they are taken from the machine too.
         """
         self.facts = await preflight.gather_facts(self.shell, self.host)
-        result = await self.shell.run(
-            _READ_SCRIPT, FIREWALL_RECORD, CURRENT, _FALLBACK_FILE, ADDRESSES_FILE, *map(settings_path, ROLES)
-        )
+        paths = (CURRENT, _FALLBACK_FILE, ADDRESSES_FILE, *map(settings_path, ROLES), *RECORD_FILES.values())
+        result = await self.shell.run(_READ_SCRIPT, FIREWALL_RECORD, *paths)
         self.firewall_record, *texts = result.out.split("\0")
         release, fallback = (basename(text.strip()) for text in texts[:2])
-        settings = {
-            role: _parse_settings(role, text) for role, text in zip(ROLES, texts[3:], strict=False) if text
-        }
+        self._texts = {role: text for role, text in zip(ROLES, texts[3:], strict=False) if text}
+        records = zip(ROLES, texts[3 + len(ROLES) :], strict=False)
+        self._records = {role: edits.SettingsRecord(**json.loads(text)) for role, text in records if text}
+        settings = {role: _parse_settings(role, text) for role, text in self._texts.items()}
         detected_address, _, mesh_address = texts[2].strip().partition(",")
         self.installed = Installation(release, fallback, settings, detected_address, mesh_address)
         name = self.host.name or self.installed.name or self.facts.hostname.split(".")[0].lower()
@@ -273,8 +316,21 @@ class RemoteHost:
     async def configure(self, role: str, settings: Settings) -> None:
         """Writes a role's configuration file. It is sent on standard input, as it may hold a join token."""
         head = LOCAL_HEAD if self.host.is_local else _INVENTORY_HEAD
-        await self.write_file(settings_path(role), head + yaml_text(dict(settings)))
+        text = self._texts.get(role, "")
+        if text.startswith(GENERATED_MARK):
+            text = text.partition("\n")[2]
+        text = head + edits.changed_text(text, self.installed.settings.get(role, {}), settings)
+        await self.write_file(settings_path(role), text)
+        self._texts[role] = text
+        await self.record_settings(role, settings)
         self.installed = replace(self.installed, settings={**self.installed.settings, role: settings})
+
+    async def record_settings(self, role: str, written: Settings) -> None:
+        """Records which of the settings in a role's configuration file are not the owner's edits."""
+        record = edits.record_of(written, self.edits_of(role), self._generated(role))
+        if record != self._records.get(role):
+            await self.write_file(RECORD_FILES[role], json.dumps(asdict(record)))
+            self._records[role] = record
 
     async def set_fallback(self, release: str) -> None:
         """Records on the host which release to roll back to, or clears the record if `release` is empty.

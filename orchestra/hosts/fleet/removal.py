@@ -15,7 +15,8 @@ from orchestra.hosts.fleet.kept_projects import DataObject
 from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
-from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RemoteHost, settings_path
+from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RECORD_FILES, RemoteHost, settings_path
+from orchestra.hosts.fleet.service_environment import SESSION_FILE
 from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
 from orchestra.hosts.services.layout import (
     ACCOUNTS_FILE,
@@ -222,7 +223,8 @@ async def uninstall(
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
     # An unfinished restore leaves its copy of the backup in RESTORE_FOLDER.
-    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ADDRESSES_FILE, ENVIRONMENT_FILE)
+    records = (ADDRESSES_FILE, SESSION_FILE, *RECORD_FILES.values())
+    await shell.run('rm -rf "$@"', restoring.RESTORE_FOLDER, ENVIRONMENT_FILE, *records)
     await firewalls.take_back(remote)
     # An interrupted upgrade may have left this record.
     await remote.set_fallback(release="")

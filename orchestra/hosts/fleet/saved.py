@@ -108,6 +108,10 @@ class SavedFleet:
         for index, remote in enumerate(remotes):
             # In `hosts`, the saved hosts come first.
             is_new = index >= len(self.known)
+            remote.is_from_inventory = self._is_in_file(remote.host)
+            former = moved.get(index, index)
+            if former < len(self.known) and not remote.host.is_local:
+                remote.saved_host = self.known[former]
             if index in moved:
                 remote.show_note(
                     f"this is {remote.installed.name}, which was at {remotes[moved[index]].display_name}"
@@ -128,8 +132,10 @@ class SavedFleet:
 
         They do on the machine of `orchestra install`, whose user edits those files and keeps no inventory.
         """
-        in_file = () if self._from_arguments else map(target_and_port, self.given)
-        return host.is_local and target_and_port(host) not in in_file
+        return host.is_local and not self._is_in_file(host)
+
+    def _is_in_file(self, host: InventoryHost) -> bool:
+        return not self._from_arguments and target_and_port(host) in map(target_and_port, self.given)
 
     async def _is_own_cluster(self, remotes: Sequence[RemoteHost]) -> bool:
         """Returns False if a master among these hosts has none of the CA certificates in the fleet's context.

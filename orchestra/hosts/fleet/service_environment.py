@@ -7,17 +7,19 @@ SSH session for `orchestra fleet`. The proxy of the user's computer may be of no
 from collections.abc import Iterator
 from typing import Final
 
+from orchestra.hosts.fleet.bundles.releases import ROOT
 from orchestra.hosts.fleet.plans import Settings
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.services import environment
 from orchestra.hosts.services.layout import ENVIRONMENT_FILE
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 
-# Prints three parts, separated by NUL: the file $1, the kept variables, and the folders of the kept programs.
+# The kept variables that the host's SSH session had at the last run.
+SESSION_FILE: Final = f"{ROOT}/session-variables"
+# Prints each of the named files, the kept variables, and the folders of the kept programs, separated by NUL.
 # A folder counts only if no other user can write to it, since root will run its programs at each boot.
 _READ_SCRIPT: Final = rf"""
-[ ! -e "$1" ] || cat "$1" || exit
-printf '\0'
+for file; do [ ! -e "$file" ] || cat "$file" || exit; printf '\0'; done
 env | grep -E '^({"|".join(environment.KEPT_VARIABLES)})='
 printf '\0'
 IFS=:
@@ -50,14 +52,20 @@ async def keep_environment(remote: RemoteHost, master: Settings) -> bool:
 
     `master` has the flags of one of the cluster's masters, if they are known. Raises: OrchestraError.
     """
-    text, given, folders = (await remote.shell.run(_READ_SCRIPT, ENVIRONMENT_FILE)).out.split("\0")
+    result = await remote.shell.run(_READ_SCRIPT, ENVIRONMENT_FILE, SESSION_FILE)
+    text, former_session, session, folders = result.out.split("\0")
     stored = environment.parse_environment(text)
-    wanted = environment.with_changes(stored, dict(line.partition("=")[::2] for line in given.splitlines()))
+    given = dict(line.partition("=")[::2] for line in session.splitlines())
+    if not remote.host.is_local:
+        former = dict(line.partition("=")[::2] for line in former_session.splitlines())
+        given = environment.changed_in_session(stored, former, given)
+    wanted = environment.with_changes(stored, given)
     wanted = environment.with_folders(wanted, folders.splitlines())
     wanted = environment.with_direct_hosts(wanted, _cluster_hosts(master))
-    if wanted == stored:
-        return False
-    await remote.write_file(ENVIRONMENT_FILE, environment.environment_text(text, wanted))
+    if wanted != stored:
+        await remote.write_file(ENVIRONMENT_FILE, environment.environment_text(text, wanted))
+    if session != former_session and not remote.host.is_local:
+        await remote.write_file(SESSION_FILE, session)
     changed = {name for name, _ in wanted.items() ^ stored.items()} - {*environment.MIRRORS}
     if changed:
         # The values are not shown, because they may have a password.

@@ -53,6 +53,7 @@ class Installer:
         await self._check_upgrade()
         roles = await self._roles()
         machine.host = desired_host(machine.host, machine.installed, self._request, roles)
+        machine.requested_flags = self._request.flags_by_role
         if not machine.address:
             raise OrchestraError("this machine has no IP address: connect it to a network first")
         if MASTER in roles - {*machine.installed.roles} and ("tcp", API_PORT) in machine.facts.ports:

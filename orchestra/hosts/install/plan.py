@@ -32,6 +32,15 @@ class InstallRequest:
     # Whether the running Orchestra replaces the installed one.
     upgrade: bool = False
 
+    @property
+    def flags_by_role(self) -> dict[str, set[str]]:
+        """The flags that the request sets or removes."""
+        flags = {role: set(self.changes.get(role, ())) for role in ROLES}
+        if self.address:
+            flags[MASTER].add(FOLLOW_ADDRESS)
+            flags[AGENT].add("address")
+        return flags
+
 
 def parse_changes(assignments: Iterable[str]) -> dict[str, dict[str, str]]:
     """Parses the values of --set, each ROLE.FLAG=VALUE. Raises: UsageError."""

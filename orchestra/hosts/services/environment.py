@@ -52,6 +52,21 @@ def with_changes(stored: Mapping[str, str], given: Mapping[str, str]) -> dict[st
     return kept | {name: value for name, value in changes.items() if value}
 
 
+def changed_in_session(
+    stored: Mapping[str, str], former: Mapping[str, str], session: Mapping[str, str]
+) -> dict[str, str]:
+    """Returns the variables of an SSH session that replace stored ones, which the owner may have edited.
+
+    Those are the ones that have changed since the `former` session, and new ones that are not stored.
+    """
+    stored_names = {name.upper() for name in stored}
+    return {
+        name: value
+        for name, value in session.items()
+        if (value != former[name] if name in former else name.upper() not in stored_names)
+    }
+
+
 def with_folders(variables: Mapping[str, str], folders: Iterable[str]) -> dict[str, str]:
     """Returns the variables with these folders at the end of PATH, unless it has them already."""
     path = variables.get("PATH", SERVICE_ENVIRONMENT["PATH"]).split(":")

@@ -49,6 +49,9 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
 
         if not is_whole:
             laptop.system = "linux"
+        edits = "# Mine.\nshutdown-grace-period: 45s\n"
+        # Without its record, the host is like one that 0.7.0 has installed.
+        machines.run("pi2", f"printf '{edits}' >>/etc/orchestra/agent.yaml; rm /opt/orchestra/agent-settings")
         assert "starting" not in await laptop.type(WITH_PASSWORD % "up")
         assert "has other hosts" in await laptop.type("orchestra fleet up pi9", 1)
         assert "last master" in await laptop.type(WITH_PASSWORD % "remove pi1", 1)
@@ -59,6 +62,9 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
         assert "pi1  restarting" not in await laptop.type(WITH_PASSWORD % "up -f fleet.yaml --settle 0s")
         selector = "place=garage,node-role.kubernetes.io/edge,orchestra.dev/proxy=false"
         assert await laptop.type(f"orchestra get nodes -l {selector} -o name") == "node/pi2\n"
+        assert edits in machines.run("pi2", "cat /etc/orchestra/agent.yaml")
+        file.write_text("hosts: [pi1, {host: pi2, agent: {shutdown-grace-period: 50s}}]")
+        assert "was edited" in await laptop.type(WITH_PASSWORD % "up -f fleet.yaml --dry-run", 1)
 
         if is_whole:
             await upgrade_with_drain(laptop)

@@ -12,6 +12,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.process import OUTPUT_BYTES_MAX
 from orchestra.hosts.fleet.ssh.shell import TIMED_OUT, CommandFailed, ScriptResult, SshPool, Unreachable
+from tests.integration.fleet.laptop import Laptop
 from tests.integration.fleet.machine_files import make_key
 from tests.integration.fleet.machines import Machines
 from tests.integration.netns_cluster import until
@@ -98,6 +99,21 @@ async def test_a_password_is_asked_again_only_where_it_is_refused(machines, seco
         assert "s3cret" not in (await ssh.shell(PI1).run("cat /proc/*/cmdline /var/log/*", check=False)).out
         machines.run("pi1", "echo 'pi ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/pi")
         assert (await ssh.shell(PI1).run("cat")).out == ""
+
+
+async def test_fleet_run_gives_every_host_its_input(machines, tmp_path):
+    laptop = Laptop(tmp_path, machines)
+    data = os.urandom(40 << 20)
+    (laptop.home / "data").write_bytes(b"sesame\n" + data)
+    (laptop.home / "fleet.yaml").write_text("{user: pi, hosts: [pi1, pi2]}")
+    machines.require_password("pi2", "sesame")
+    run = "orchestra fleet run -f fleet.yaml --sudo --sudo-password-stdin"
+    for line in (f"{run} -- sha256sum <data", f"cat data | {run} -- sha256sum"):
+        assert (await laptop.type(line)).count(hashlib.sha256(data).hexdigest()) == 2
+    # This input never ends, and only one host reads some of it.
+    script = "'[ $(hostname) = pi1 ] || head -n 1'"
+    never_ending = f"mkfifo pipe; exec 3<>pipe; printf 'sesame\\nfirst\\n' >&3; {run} -- {script} <&3"
+    assert await laptop.type(never_ending) == "pi2  first\n"
 
 
 async def test_what_keeps_a_user_from_root(machines, ssh):

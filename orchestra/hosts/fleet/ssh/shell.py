@@ -9,11 +9,11 @@ import asyncio
 import io
 import shutil
 import tempfile
-from collections.abc import Callable
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO, Self
+from typing import Self
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.open_files_limit import raise_open_files_limit
@@ -30,6 +30,7 @@ from orchestra.hosts.fleet.ssh.script import (
     script_line,
     script_output,
 )
+from orchestra.hosts.fleet.ssh.shared_input import SharedInput
 
 # The exit code of a script that took too long, as with timeout(1).
 TIMED_OUT = 124
@@ -53,8 +54,6 @@ _LOGIN_SECONDS = 60.0
 _SESSIONS_MAX = 8
 _LOGINS_MAX = 8
 _PASSWORD_TRIES = 3
-# A script's standard input is sent in chunks of this size.
-_CHUNK_BYTES = 256 << 10
 # If the path of the system's temporary folder is longer than this, the control sockets go into /tmp. The path
 # of a Unix socket is limited to about 100 bytes, and must also hold a subfolder, the socket's name, and a
 # suffix of 17 bytes that ssh adds while it creates the socket.
@@ -214,7 +213,7 @@ class RemoteShell:
         self,
         script: str,
         *args: str,
-        stdin: bytes | Path = b"",
+        stdin: bytes | Path | SharedInput = b"",
         root: bool = True,
         seconds: float | None = None,
         check: bool = True,
@@ -316,19 +315,25 @@ class RemoteShell:
         err.clear()
 
     async def _run_script(
-        self, process: SshProcess, line: bytes, source: BinaryIO, seconds: float
+        self, process: SshProcess, line: bytes, source: SharedInput, seconds: float
     ) -> ScriptResult:
         """Sends the script's line and then its standard input to a waiting shell, and returns the result."""
         timeout_note = ""
+        sending = asyncio.create_task(_send(process, line, source))
+        exiting = asyncio.create_task(process.wait_until(lambda: process.has_exited))
         try:
             async with asyncio.timeout(seconds):
-                chunk = line
-                while chunk and await process.write(chunk):
-                    chunk = source.read(_CHUNK_BYTES)
+                # A script may end without reading its input, which may never end.
+                done, _ = await asyncio.wait((sending, exiting), return_when=asyncio.FIRST_COMPLETED)
+                if sending in done:
+                    sending.result()
                 process.end_input()
                 await process.wait()
         except TimeoutError:
             timeout_note = f"a command on {self.host} did not end within {seconds:g} seconds\n"
+        finally:
+            sending.cancel()
+            exiting.cancel()
         out = process.out.text()
         code = TIMED_OUT if timeout_note else exit_code(out)
         if code is None:
@@ -338,11 +343,24 @@ class RemoteShell:
         return ScriptResult(code, script_output(out), script_output(process.err.text()) + timeout_note)
 
 
-def _open_input(stdin: bytes | Path) -> BinaryIO:
+async def _send(process: SshProcess, line: bytes, source: SharedInput) -> None:
+    await process.write(line)
+    async for chunk in source.chunks():
+        if not await process.write(chunk):
+            return
+
+
+@contextmanager
+def _open_input(stdin: bytes | Path | SharedInput) -> Iterator[SharedInput]:
+    if isinstance(stdin, SharedInput):
+        yield stdin
+        return
     try:
-        return stdin.open("rb") if isinstance(stdin, Path) else io.BytesIO(stdin)
+        file = stdin.open("rb") if isinstance(stdin, Path) else io.BytesIO(stdin)
     except OSError as error:
         raise OrchestraError(f"cannot read {error.filename}: {error.strerror}") from error
+    with closing(SharedInput(file)) as source:
+        yield source
 
 
 class SshPool:
