@@ -98,7 +98,7 @@ def _download_python(source: Path, folder: str) -> str:
     packages = Path(prefix, conda.PACKAGES_FOLDER)
     print("downloading Orchestra's own Python", flush=True)
     try:
-        conda.download(conda.python_packages(read_own(PYTHON_FILE), platform.machine()), packages)
+        conda.download(conda.packages_for(read_own(PYTHON_FILE), platform.machine()), packages)
     except (conda.DownloadError, OSError) as error:
         raise _StepFailed(str(error)) from error
     unpacker = sys.executable

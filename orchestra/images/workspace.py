@@ -20,7 +20,7 @@ from orchestra.images.oci.digests import digest_of
 # The subfolders of the cache. `orchestra uninstall` deletes them.
 CacheKind = Literal[
     "debian", "haproxies", "images", "layers", "libraries", "packages", "programs", "pythons", "rattler",
-    "releases", "wheels",
+    "releases", "restic", "wheels",
 ]  # fmt: skip
 
 

@@ -1,6 +1,7 @@
-"""The exact Python and libraries that an installed node gets. `./scripts/lock` writes both lists.
+"""The exact Python, libraries and restic that an installed node gets. `./scripts/lock` writes the lists.
 
 - `python.txt` has a line `ARCHITECTURE PATH SHA256` for each conda-forge package of the interpreter.
+- `restic.txt` has such a line for each architecture for which conda-forge has the tested restic.
 - `libraries.txt` is a constraints file for pip.
 
 `orchestra/bootstrap.py` uses this package before anything is installed. So it must run on Python 3.9, and
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 PYTHON_FILE: Final = "orchestra/locked/python.txt"
+RESTIC_FILE: Final = "orchestra/locked/restic.txt"
 LIBRARIES_FILE: Final = "orchestra/locked/libraries.txt"
 # Only masters need these libraries, to evaluate CEL expressions and regular expressions.
 EXPRESSION_LIBRARIES: Final = ("cel-expr-python", "google-re2")
@@ -41,7 +43,7 @@ def rows(text: str) -> list[list[str]]:
 
 
 def read_own(name: str) -> str:
-    """Returns the running Orchestra's PYTHON_FILE or LIBRARIES_FILE, also from inside a wheel."""
+    """Returns one of the running Orchestra's lists, also from inside a wheel."""
     from pkgutil import get_data
 
     return (get_data(__name__, Path(name).name) or b"").decode()

@@ -1,4 +1,4 @@
-"""Downloads the packages of the locked Python from conda-forge. Their hashes make any mirror safe to use."""
+"""Downloads the locked packages from conda-forge. Their hashes make any mirror safe to use."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ class CondaPackage(NamedTuple):
         return self.path.rpartition("/")[2]
 
 
-def python_packages(python_list: str, arch: str) -> list[CondaPackage]:
-    """Returns an architecture's packages, given the text of `python.txt`."""
-    return [CondaPackage(path, sha256) for row_arch, path, sha256 in rows(python_list) if row_arch == arch]
+def packages_for(text: str, arch: str) -> list[CondaPackage]:
+    """Returns an architecture's packages, given the text of `python.txt` or `restic.txt`."""
+    return [CondaPackage(path, sha256) for row_arch, path, sha256 in rows(text) if row_arch == arch]
 
 
 def python_version(packages: Iterable[CondaPackage]) -> tuple[int, ...]:

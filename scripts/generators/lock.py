@@ -1,4 +1,4 @@
-"""Writes the two lists of `orchestra.locked`, with the newest versions that Orchestra allows."""
+"""Writes the lists of `orchestra.locked`, with the newest versions that Orchestra allows."""
 
 import argparse
 import asyncio
@@ -11,10 +11,11 @@ from pathlib import Path
 from packaging.utils import canonicalize_name
 
 from orchestra.aio.python_programs import run_pip
+from orchestra.base.restic.locating import VERSION as RESTIC_VERSION
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
 from orchestra.hosts.fleet.bundles.source import running_source
-from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE
+from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE, RESTIC_FILE
 from orchestra.locked.conda import CHANNEL_VARIABLE, DEFAULT_CHANNEL
 
 _ROOT = Path(__file__).parents[2]
@@ -30,7 +31,7 @@ _UNUSED = frozenset(
 _HEAD = "# Written by ./scripts/lock.\n"
 
 
-async def _python_rows(arch: str, scratch: Path) -> list[str]:
+async def _conda_rows(specification: str, arch: str, scratch: Path) -> list[str]:
     import rattler
 
     # conda's "virtual packages" describe the host to the solver.
@@ -42,8 +43,7 @@ async def _python_rows(arch: str, scratch: Path) -> list[str]:
     ]
     records = await rattler.solve(
         [os.environ.get(CHANNEL_VARIABLE) or DEFAULT_CHANNEL],
-        # The build string excludes Python's build without the GIL, which is `*_cp313t`.
-        [f"python {format_version(_PYTHON)}.* *_cp{_PYTHON[0]}{_PYTHON[1]}"],
+        [specification],
         gateway=rattler.Gateway(cache_dir=scratch / "index"),
         platforms=[rattler.Subdir(_SUBDIRS[arch]), "noarch"],
         virtual_packages=system,
@@ -53,6 +53,17 @@ async def _python_rows(arch: str, scratch: Path) -> list[str]:
         for each in records
         if each.name.normalized not in _UNUSED and not each.noarch.python
     )
+
+
+async def _restic_rows(arch: str, scratch: Path) -> list[str]:
+    from rattler.exceptions import SolverError
+
+    try:
+        rows = await _conda_rows(f"restic {RESTIC_VERSION}.*", arch, scratch)
+    except SolverError:
+        print(f"lock: the channel has no restic {RESTIC_VERSION} for {arch}, which gets Debian's")
+        return []
+    return [row for row in rows if "/restic-" in row]
 
 
 async def _add_library_pins(platform: HostPlatform, pins: Path) -> None:
@@ -76,17 +87,22 @@ async def _write_lists(scratch: Path) -> None:
     # One version of each library serves all of these. The oldest Python has the fewest to choose from.
     await _add_library_pins(HostPlatform("x86_64", "glibc", _GLIBC, OLDEST_PYTHON), pins)
     python_rows = []
+    restic_rows = []
+    # The build string excludes Python's build without the GIL, which is `*_cp313t`.
+    python = f"python {format_version(_PYTHON)}.* *_cp{_PYTHON[0]}{_PYTHON[1]}"
     for arch in _SUBDIRS:
         await _add_library_pins(HostPlatform(arch, "glibc", _GLIBC, _PYTHON), pins)
-        python_rows += await _python_rows(arch, scratch)
+        python_rows += await _conda_rows(python, arch, scratch)
+        restic_rows += await _restic_rows(arch, scratch)
     (_ROOT / LIBRARIES_FILE).write_text(_HEAD + pins.read_text())
     (_ROOT / PYTHON_FILE).write_text(_HEAD + "".join(python_rows))
+    (_ROOT / RESTIC_FILE).write_text(_HEAD + "".join(restic_rows))
 
 
 if __name__ == "__main__":
     argparse.ArgumentParser(prog="./scripts/lock", description=__doc__).parse_args()
     with tempfile.TemporaryDirectory() as folder:
         asyncio.run(_write_lists(Path(folder)))
-    print(f"lock: wrote {PYTHON_FILE} and {LIBRARIES_FILE}", flush=True)
+    print(f"lock: wrote {PYTHON_FILE}, {RESTIC_FILE} and {LIBRARIES_FILE}", flush=True)
     # py-rattler's threads crash a Python that shuts down.
     os._exit(0)

@@ -51,8 +51,7 @@ DEBIAN = {
     "dns": {"dig": "bind9-dnsutils", "dnsperf": "dnsperf", "unbound": "unbound", "musl-gcc": "musl-tools"},
     "edge": {"haproxy": "haproxy", "knotd": "knot"},
     "browser": {"chromium-headless-shell": "chromium-headless-shell"},
-    # By its path, because the newer restic of PINNED comes first on PATH. Backups are tested with both.
-    "backups": {"/usr/bin/restic": "restic", "mkfs.xfs": "xfsprogs", "mkfs.btrfs": "btrfs-progs"},
+    "backups": {"mkfs.xfs": "xfsprogs", "mkfs.btrfs": "btrfs-progs"},
     "soak-tools": {"git": "git", "gnuplot": "gnuplot-nox"},
     "java": {"java": "default-jre-headless"},
     "terminal": {"tmux": "tmux"},
@@ -135,7 +134,6 @@ DEBIAN = {
         "nft": "nftables",
         "nbdkit": "nbdkit",
         "psql": "postgresql-client",
-        "/usr/bin/restic": "restic",
     },
     "vm-arm64": {
         "qemu-system-aarch64": "qemu-system-arm",

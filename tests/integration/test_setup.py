@@ -55,10 +55,10 @@ def make_checkout(checkout: Path) -> None:
         "scripts/dashboard/tools/package-lock.json",
         "protos/orchestra/pb/a.proto",
         "orchestra/pb/api_v1_pb2.py",
+        "orchestra/locked/restic.txt",
     ):
         (checkout / path).parent.mkdir(parents=True, exist_ok=True)
         (checkout / path).touch()
-    (checkout / "orchestra/locked").mkdir()
     (checkout / "orchestra/locked/libraries.txt").write_text("library==1\nurllib3==1\n")
     (checkout / "pyproject.toml").write_text(PYPROJECT)
     (checkout / "backend.py").write_text(BACKEND)
@@ -66,6 +66,7 @@ def make_checkout(checkout: Path) -> None:
     for script in ("setup", "up"):
         shutil.copy(ROOT / "scripts" / script, checkout / "scripts")
     files = {
+        "orchestra/hosts/restic.py": "",
         "command.py": "import library, sys\ndef main(): print(*sys.argv[1:])",
         "__editable__.orchestra_cluster-1.pth": "",
         "orchestra_cluster-1.dist-info/entry_points.txt": "[console_scripts]\norchestra = command:main",
@@ -104,6 +105,7 @@ def test_up_installs_the_product_and_setup_adds_the_tools(tmp_path: Path) -> Non
     assert (first.returncode, first.stdout) == (0, "up -v\n"), first.stderr
     assert "  fetching library\n" in first.stderr
     assert not has_tool()
+    assert os.access(checkout / ".venv/bin/restic", os.X_OK)
 
     # Without the dashboard's libraries the rest works, and each start tries only them again.
     fetching = "orchestra: fetching the dashboard's libraries\n"

@@ -1,58 +1,77 @@
-"""Finds restic, which is either installed on the system, or copied to the host by `orchestra fleet`."""
+"""Finds the tested version of restic, and downloads it if the machine lacks it.
+
+No other version is used. Older ones alter link targets and fill holes, and Orchestra writes into the
+repositories too, so it has to know their format.
+"""
 
 import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.haproxy import FLEET_FOLDER, SYSTEM_FOLDERS
+from orchestra.base.system.portability import cache_folder
 
-# The copy that `orchestra fleet` installs is at FLEET_FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH, where
-# BUNDLE_LINK is a symbolic link to the current bundle.
+# Without the patch number, which differs between conda-forge and Debian.
+VERSION: Final = "0.18"
+# Orchestra's own copy is at FOLDER/BUNDLE_LINK/BUNDLE_EXECUTABLE_PATH.
 BUNDLE_LINK: Final = "restic"
 BUNDLE_EXECUTABLE_PATH: Final = "bin/restic"
+# FOLDER is one of these, or the user's cache: a checkout's .venv, and where `install` and `fleet` put it.
+OWN_FOLDERS: Final = (sys.prefix, FLEET_FOLDER)
 # `orchestra doctor` recognizes the error of `require_restic` by these words.
 NO_RESTIC: Final = "has no restic"
-_INSTALL_ADVICE: Final = "install restic 0.14 or newer (`apt-get install restic`, `brew install restic`)"
-# Older ones cannot open a repository with compression.
-_VERSION_MIN: Final = (0, 14)
+INSTALL_ADVICE: Final = (
+    f"run `orchestra fleet upgrade` from a computer with internet access, or copy restic {VERSION} from "
+    "https://restic.net to /usr/local/bin"
+)
 _VERSION_SECONDS: Final = 60
+_DOWNLOAD_SECONDS: Final = 900
 
 
 def _programs() -> Iterator[str]:
-    bundled = os.path.dirname(f"{FLEET_FOLDER}/{BUNDLE_LINK}/{BUNDLE_EXECUTABLE_PATH}")
-    folders = filter(os.path.isabs, (*os.get_exec_path(), *SYSTEM_FOLDERS, bundled))
+    own = (os.path.join(each, BUNDLE_LINK, "bin") for each in (*OWN_FOLDERS, cache_folder()))
+    folders = filter(os.path.isabs, (*own, *os.get_exec_path(), *SYSTEM_FOLDERS))
     return filter(None, (shutil.which("restic", path=folder) for folder in dict.fromkeys(folders)))
 
 
-def _why_unusable(program: str) -> str:
+def _has_tested_version(program: str) -> bool:
     try:
         output = subprocess.check_output(
             [program, "version"], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, timeout=_VERSION_SECONDS
         )
     except (OSError, subprocess.SubprocessError):
-        return f"`{program} version` fails"
-    match = re.search(r"restic v?((\d+)\.(\d+)\S*)", output.decode(errors="replace"))
-    if match and (int(match[2]), int(match[3])) < _VERSION_MIN:
-        return f"{program} is version {match[1]}"
-    return ""
+        return False
+    return bool(re.search(rf"restic v?{re.escape(VERSION)}\.", output.decode(errors="replace")))
 
 
 def find_restic() -> str:
-    """Returns the path of the first restic that is new enough, or ""."""
-    return next((program for program in _programs() if not _why_unusable(program)), "")
+    """Returns the path of restic, or "". It blocks."""
+    return next(filter(_has_tested_version, _programs()), "")
 
 
 def require_restic(machine: str) -> str:
-    """Returns the path of restic. `machine` names this machine in the error. Raises: OrchestraError."""
+    """Like `find_restic`, but downloads a missing one. Raises: OrchestraError, which names `machine`."""
     if program := find_restic():
         return program
-    if other := next(_programs(), ""):
-        advice = "install restic 0.14 or newer from https://restic.net, or run `orchestra fleet upgrade`"
-        raise OrchestraError(
-            f"{machine} {NO_RESTIC} that Orchestra can use ({_why_unusable(other)}): {advice}"
+    why = _download(os.path.join(cache_folder(), BUNDLE_LINK))
+    if program := find_restic():
+        return program
+    raise OrchestraError(f"{machine} {NO_RESTIC} {VERSION}, and cannot download it ({why}): {INSTALL_ADVICE}")
+
+
+def _download(folder: str) -> str:
+    """Returns why there may still be no restic. A child process spares this one the installer's modules."""
+    command = [sys.executable, "-P", "-m", "orchestra.hosts.restic", folder]
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_DOWNLOAD_SECONDS, check=False
         )
-    raise OrchestraError(f"{machine} {NO_RESTIC}: {_INSTALL_ADVICE}")
+    except subprocess.TimeoutExpired:
+        return f"it takes over {_DOWNLOAD_SECONDS // 60} minutes"
+    last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
+    return last_line if done.returncode else f"the one in {folder} does not run"

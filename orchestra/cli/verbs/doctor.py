@@ -97,7 +97,6 @@ def _machine_checks(
         )
         checks["WireGuard's port"] = lambda: mesh_firewall_findings(facts)
     checks["restic"] = lambda: restic_findings(
-        facts,
         purpose,
         has_restic=bool(find_restic()),
         is_used_on_nodes=cluster.lacks_restic,

@@ -1,4 +1,4 @@
-"""Describes how `programs.py` packs Debian's restic, with which masters and nodes back up volumes."""
+"""Describes how `programs.py` packs Debian's restic, for the platforms without a locked one."""
 
 from typing import Final
 

@@ -1,20 +1,13 @@
 """The checks of scheduled backups, and of a machine that needs restic for them."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final
 
-from orchestra.hosts.doctor.facts import MachineFacts
+from orchestra.base.restic.locating import INSTALL_ADVICE, VERSION
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Problem
-
-# The command that installs restic, by package manager.
-_INSTALL_COMMANDS: Final = {
-    "apt-get": "apt-get update && apt-get install -y restic",
-    "apk": "apk add restic",
-}
 
 
 def finding_of(problem: Problem) -> Finding:
@@ -34,7 +27,6 @@ def backup_findings(events: Iterable[core.Event]) -> Iterator[Finding]:
 
 
 def restic_findings(
-    facts: MachineFacts,
     purpose: MachinePurpose,
     *,
     has_restic: bool,
@@ -54,14 +46,4 @@ def restic_findings(
         consequence = "backups lack the volumes of this node"
     else:
         return
-    if "old-restic" in facts.programs:
-        remedy = "install restic 0.14 or newer from https://restic.net"
-        yield Finding(f"restic is too old, so {consequence}", remedy, is_fatal=False)
-        return
-    command = next((line for name, line in _INSTALL_COMMANDS.items() if name in facts.programs), "")
-    yield Finding(
-        f"restic is not installed, so {consequence}",
-        f"run `{command}`" if command else "install restic 0.14 or newer",
-        is_fatal=False,
-        fix=f"export DEBIAN_FRONTEND=noninteractive; {command}" if command else "",
-    )
+    yield Finding(f"restic {VERSION} is not installed, so {consequence}", INSTALL_ADVICE, is_fatal=False)

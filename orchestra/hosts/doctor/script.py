@@ -17,7 +17,11 @@ The script's first argument is the value of SSH_CONNECTION, which sudo does not 
 are the folders whose file systems are to be measured.
 """
 
-FACTS_SCRIPT = r"""
+from orchestra.base.restic.locating import VERSION as RESTIC_VERSION
+
+FACTS_SCRIPT = (
+    f"restic_version={RESTIC_VERSION}"
+    + r"""
 export LC_ALL=C PATH="$PATH:/usr/local/bin:/usr/sbin:/sbin"
 exec 2>/dev/null </dev/null
 # `say KEY VALUE` prints one fact. `each KEY` prints one fact for each line of its input.
@@ -45,10 +49,7 @@ done
 print("release_python %d.%d.%d " % sys.version_info[:3] + os.path.realpath(sys.executable))'
 for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
 has nft && say nft "$(nft --version)"
-has restic && case $(restic version 2>&1) in
-"restic 0."?.* | "restic 0.1"[0-3].*) say program old-restic ;;
-*) say program restic ;;
-esac
+has restic && case $(restic version 2>&1) in "restic $restic_version."*) say program restic ;; esac
 
 # The network. "address" lists the addresses of the default route's device first, and "own" lists all.
 # A VPN's device has no link layer. OpenVPN may replace the default route, and keep one to its server.
@@ -181,3 +182,4 @@ fi | sed -n '/^\*filter/,/^COMMIT/p' | head -n 20000 | each iptables
 # This last line proves that the script has run to its end.
 say end yes
 """
+)

@@ -1,9 +1,10 @@
-"""Installs restic on every host that has none, so that `orchestra backup enable` works without SSH.
+"""Installs restic on every host, so that `orchestra backup enable` works without SSH.
 
-As with HAProxy, the user's computer downloads the program from Debian's package repository.
+The user's computer downloads it, so a host needs no internet access.
 """
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic.locating import VERSION
 from orchestra.hosts.debian.restic import RESTIC
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
@@ -33,20 +34,19 @@ async def ensure_restic(
     restores_volumes: bool = False,
     dry_run: bool = False,
 ) -> None:
-    """Installs or updates restic on a host that has none of its own.
+    """Installs or updates restic on a host.
 
     A failure is a warning if the backups use restic, or if `restores_volumes` says that the nodes are about
-    to get their volumes from it. Otherwise it is silent. Raises: Unreachable if SSH fails.
+    to get their volumes from it, unless the host has that version of its own.
+    Raises: Unreachable if SSH fails.
     """
-    if "restic" in remote.facts.programs:
-        return
     # The name of the archive that the host has got before. It changes with the version of the package.
     installed = await releases.find_program_part(remote.shell, RESTIC)
     if dry_run:
         remote.show_note("would look for a newer restic" if installed else "would get restic")
         return
     try:
-        part = await bundles.program(RESTIC, remote.facts.user_arch, may_be_old=not installed)
+        part = await bundles.restic(remote.facts, may_be_old=not installed)
         if part.name != installed:
             remote.show_step("copying restic")
             await releases.add_program(remote.shell, RESTIC, part)
@@ -54,13 +54,13 @@ async def ensure_restic(
     except Unreachable:
         raise
     except OrchestraError as error:
-        if not (restores_volumes or await _backups_use_restic(fleet)):
+        if "restic" in remote.facts.programs or not (restores_volumes or await _backups_use_restic(fleet)):
             return
         if installed:
             remote.show_note(f"warning: it keeps its restic, which may lack security fixes: {error}")
         else:
             remote.show_note(
                 f"warning: it gets no restic, so backups will lack volumes: {error}\n"
-                "Install the package restic there. Or run this again, when this computer reaches Debian's "
-                "archive or a mirror in ORCHESTRA_DEBIAN_MIRROR."
+                "Run this again when this computer reaches that address, or a mirror in "
+                f"ORCHESTRA_CONDA_CHANNEL or ORCHESTRA_DEBIAN_MIRROR. Or copy restic {VERSION} to the host."
             )

@@ -21,7 +21,7 @@ MIRRORS = ("ORCHESTRA_DEBIAN_MIRROR", "ORCHESTRA_CONDA_CHANNEL", "ORCHESTRA_ARM_
 # The variables that the services take over from an installation.
 KEPT_VARIABLES = (*_IN_BOTH_CASES, *map(str.lower, _IN_BOTH_CASES), *_PATHS, *MIRRORS)
 # The services' PATH also gets the folders in which an installation finds these programs.
-KEPT_PROGRAMS = ("nft", "haproxy", "iptables", "ip", "modprobe", "restic", "wireguard-go", "drbdsetup")
+KEPT_PROGRAMS = ("nft", "haproxy", "iptables", "ip", "modprobe", "wireguard-go", "drbdsetup")
 
 _HEAD = "# The variables of Orchestra's services. After a change, run `orchestra service restart ROLE`."
 _ASSIGNMENT = re.compile(r"""\s*(\w+)\s*=\s*(?:"(.*)"|'(.*)'|(.*?))\s*""")

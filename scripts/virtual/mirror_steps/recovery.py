@@ -9,6 +9,7 @@ import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from orchestra.base.restic.locating import require_restic
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from scripts.harness.tour import expect
@@ -78,7 +79,7 @@ def _restore_master(cluster: MirrorCluster) -> None:
 
 def _install_restic(cluster: MirrorCluster, *nodes: str) -> None:
     for node in nodes:
-        cluster.machines[node].copy_in(Path("/usr/bin/restic"), "/usr/local/bin")
+        cluster.machines[node].copy_in(Path(require_restic("this computer")), "/usr/local/bin")
 
 
 def _replace_class(cluster: MirrorCluster, verify_seconds: int = _DEFAULT_VERIFY_SECONDS) -> None:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from orchestra.base.restic import locating
 from orchestra.client import Credentials
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.job import BackupJob, ResticJob, run_in_child
@@ -23,11 +24,14 @@ PASSWORD = "correct horse battery staple"
 DAYS = [1772332200 + day * 86400 for day in range(4)]
 
 
-def use_debians_restic(monkeypatch, tmp_path):
-    """Makes the processes that start from here on run restic 0.14, and not the newer one on PATH."""
-    (tmp_path / "bin").mkdir()
-    (tmp_path / "bin/restic").symlink_to("/usr/bin/restic")
-    monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
+def remove_restic(monkeypatch, tmp_path):
+    """Makes this process find no restic but in `tmp_path`, and fail to get one."""
+    monkeypatch.setattr(locating, "OWN_FOLDERS", ())
+    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
+    monkeypatch.setenv("PATH", str(tmp_path))
+    # A child process would take the checkout's package, but cannot create this cache.
+    (tmp_path / "no-cache").touch()
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "no-cache"))
 
 
 class Backups:

@@ -5,12 +5,11 @@ import json
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.base.restic import locating
 from orchestra.master.backups import encryption
 from orchestra.master.backups.enabling.record import read_record
 from orchestra.pb.ledger_v1_pb2 import BackupSetting
 from tests.integration.access.secure_master import files_with, secure_master, typed
-from tests.integration.backups.restic_clusters import PASSWORD, Backups, site_of
+from tests.integration.backups.restic_clusters import PASSWORD, Backups, remove_restic, site_of
 from tests.integration.backups.test_last_good import filled_claims
 from tests.integration.backups.test_scheduled import RARELY, listed
 from tests.needs import needs
@@ -93,14 +92,13 @@ async def test_only_an_administrator_changes_the_setting(folder, tmp_path):
 async def test_masters_with_flags_or_without_restic_are_named(folder, tmp_path, monkeypatch):
     line = enabling(Backups(folder, tmp_path))
     flags = f"--backup-to={tmp_path}/elsewhere", RARELY
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
+    remove_restic(monkeypatch, tmp_path)
     async with (
         secure_master(tmp_path / "m1", "--name=m1") as first,
         secure_master(tmp_path / "m2", "--name=m2", f"--join={first.address}", *flags),
     ):
         output = await until(lambda: said(first, line, 1), lambda found: "m2" in found)
-    assert "master m1 has no restic: install restic" in output
+    assert "master m1 has no restic 0.18, and cannot download it" in output
     assert "master m2 takes backups by its own flags: remove --backup-to" in output
 
 

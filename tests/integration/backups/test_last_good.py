@@ -14,7 +14,7 @@ from orchestra.objects.volumes.backups import backup_entry_for
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from tests.integration.access.secure_master import secure_master
-from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, site_of, use_debians_restic
+from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, site_of
 from tests.integration.backups.test_scheduled import RARELY, listed, told
 from tests.integration.clusters import PATIENT, until_objects
 from tests.needs import needs, needs_root
@@ -165,13 +165,10 @@ async def test_a_volume_that_only_retries_save_is_pruned(folder, tmp_path):
     assert (good.taken, good.snapshot in snapshot) == (DAYS[1] + 30, True)
 
 
-@needs("restic", "/usr/bin/restic")
+@needs("restic")
 @needs_root
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("version", ["newest", "debian"])
-async def test_damaged_old_data_is_found_and_healed(version, folder, tmp_path, monkeypatch):
-    if version == "debian":
-        use_debians_restic(monkeypatch, tmp_path)
+async def test_damaged_old_data_is_found_and_healed(folder, tmp_path):
     backups = Backups(folder, tmp_path)
     repository = folder.location / f"orchestra-{SERIES}-restic/volumes/default/a"
 

@@ -18,7 +18,6 @@ from tests.integration.backups.restic_clusters import (
     SERIES,
     Backups,
     site_of,
-    use_debians_restic,
 )
 from tests.integration.backups.test_scheduled import RARELY
 from tests.integration.clusters import PATIENT, until_objects
@@ -26,7 +25,7 @@ from tests.integration.test_volume_copies import Database, is_of_one_moment
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
-pytestmark = [needs("restic", "/usr/bin/restic"), needs_root]
+pytestmark = [needs("restic"), needs_root]
 
 MIB = 1 << 20
 exhaustive = pytest.mark.exhaustive
@@ -79,18 +78,16 @@ async def restored_cluster(backups, data_dir):
 
 
 @pytest.mark.parametrize(
-    ("place", "version", "size"),
+    ("place", "size"),
     [
-        ("bucket", "newest", 40 * MIB),
-        pytest.param("bucket", "debian", 256 * MIB, marks=exhaustive),
-        pytest.param("folder", "debian", 40 * MIB, marks=exhaustive),
+        ("bucket", 40 * MIB),
+        pytest.param("bucket", 256 * MIB, marks=exhaustive),
+        pytest.param("folder", 40 * MIB, marks=exhaustive),
     ],
 )
 async def test_a_second_backup_transfers_about_the_change_and_the_bucket_alone_restores_it(
-    place, version, size, request, tmp_path, monkeypatch
+    place, size, request, tmp_path
 ):
-    if version == "debian":
-        use_debians_restic(monkeypatch, tmp_path)
     backups = Backups(request.getfixturevalue(place), tmp_path)
     rng = random.Random(1)
     async with site_of() as site:
@@ -132,10 +129,7 @@ async def test_a_second_backup_transfers_about_the_change_and_the_bucket_alone_r
     assert not [name for name in names if "/locks/" in name]
 
 
-@pytest.mark.parametrize("version", ["newest", pytest.param("debian", marks=exhaustive)])
-async def test_a_lost_cluster_returns_from_its_scheduled_backup(version, bucket, tmp_path, monkeypatch):
-    if version == "debian":
-        use_debians_restic(monkeypatch, tmp_path)
+async def test_a_lost_cluster_returns_from_its_scheduled_backup(bucket, tmp_path):
     backups = Backups(bucket, tmp_path)
     flags = [PATIENT, f"--backup-to={bucket.text}", *bucket.flags, "--backup-volumes", RARELY]
     flags.append(f"--backup-password-file={backups.password_file}")

@@ -11,7 +11,6 @@ import urllib.request
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic import locating
 from orchestra.base.restic.keys import Password
 from orchestra.base.restic.rest_server import serving
 from orchestra.master.backups.destinations import LocalFolder, open_destination
@@ -22,7 +21,7 @@ from orchestra.master.backups.restic.repository import Repository
 from orchestra.master.backups.worker import run_job
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 from tests.integration.access.secure_master import secure_master, typed
-from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, site_of
+from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, remove_restic, site_of
 from tests.integration.backups.test_scheduled import RARELY, told
 from tests.integration.test_volume_copies import Database
 from tests.needs import needs, needs_root
@@ -130,8 +129,7 @@ async def test_without_its_password_a_master_saves_the_store_and_says_what_is_mi
 
 
 async def test_a_master_without_restic_says_what_to_install(folder, tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
+    remove_restic(monkeypatch, tmp_path)
     async with secure_master(tmp_path / "m1") as master:
         await master.good(f"snapshot save {tmp_path}/file")
     restic = ResticJob(str(Backups(folder, tmp_path).password_file), tmp_path / "cache", False, "", None)
@@ -140,7 +138,7 @@ async def test_a_master_without_restic_says_what_to_install(folder, tmp_path, mo
     )
     outcome = await run_job(job)
     assert (outcome.missing, outcome.has_keys) == (1, False)
-    assert "the leading master has no restic: install restic" in outcome.warning
+    assert "the leading master has no restic 0.18, and cannot download it" in outcome.warning
 
 
 @needs("restic")

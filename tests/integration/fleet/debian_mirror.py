@@ -36,7 +36,7 @@ def _deb(files: dict[str, bytes | str]) -> bytes:
 
 
 class Mirror:
-    def __init__(self, folder: Path, *, has_restic: bool = False) -> None:
+    def __init__(self, folder: Path) -> None:
         self.folder = folder
         self.archive = DebianArchive((folder / "debian").as_uri(), [key().public_key()])
         (program,) = find_haproxy().command
@@ -49,8 +49,6 @@ class Mirror:
         if find_wireguard_go():
             program = Path(find_wireguard_go()).read_bytes()
             base += self._package("", "wireguard-go", "1", {"usr/bin/wireguard": program})
-        if has_restic:
-            base += self._package("", "restic", "1", {"usr/bin/restic": Path("/usr/bin/restic").read_bytes()})
         self._publish("", base + self._package("", "libs", "1", libraries) + self._haproxy("", "1"))
         self._publish("-security", "")
 

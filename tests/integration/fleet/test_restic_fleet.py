@@ -3,12 +3,13 @@
 import base64
 import io
 import shutil
+import sys
 import tarfile
 
 import pytest
 
 from orchestra.base.restic.locating import BUNDLE_EXECUTABLE_PATH
-from orchestra.hosts.debian.archive import DebianArchive
+from orchestra.hosts import restic
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
@@ -18,7 +19,6 @@ from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.master.backups.destinations import open_destination
 from tests.integration.backups.conftest import bucket  # noqa: F401
-from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.laptop import Laptop
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.test_disasters import DATABASE, RUNS
@@ -27,7 +27,7 @@ from tests.needs import needs, needs_pod_network
 
 pytestmark = [
     needs_pod_network,
-    needs("restic", "/usr/bin/restic", "haproxy"),
+    needs("restic", "haproxy"),
     pytest.mark.timeout(1500),
 ]
 
@@ -39,13 +39,13 @@ BACKUP_FLAGS = {
 
 
 @pytest.mark.exhaustive
-async def test_every_host_gets_restic_and_a_failure_is_told_only_if_backups_need_it(tmp_path):
-    mirror = Mirror(tmp_path / "mirror", has_restic=True).archive
-    away = DebianArchive((tmp_path / "away").as_uri())
+async def test_every_host_gets_restic_and_a_failure_is_told_only_if_backups_need_it(tmp_path, monkeypatch):
+    monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
     with Machines(tmp_path, 1) as machines:
         machines.run("pi1", "rm -f $(which -a restic)")
         async with SshPool(str(machines.ssh_config)) as ssh:
-            for debian, flags in ((away, {}), (away, BACKUP_FLAGS), (mirror, {})):
+            for with_package, flags in (((), {}), ((), BACKUP_FLAGS), ((sys.prefix,), {})):
+                monkeypatch.setattr(restic, "OWN_FOLDERS", with_package)
                 assert "orchestra" not in machines.run("pi1", "ls /opt")
                 hosts = [
                     InventoryHost("pi1", roles=frozenset(["agent"])),
@@ -55,9 +55,9 @@ async def test_every_host_gets_restic_and_a_failure_is_told_only_if_backups_need
                 fleet = FleetOperation(hosts, ssh, FleetProgress(output), 300)
                 node = fleet.remotes[0]
                 await node.inspect()
-                bundles = BundleBuilder(cache=tmp_path / "cache", say=fleet.print_line, debian=debian)
+                bundles = BundleBuilder(cache=tmp_path / "cache", say=fleet.print_line)
                 await ensure_restic(bundles, node, fleet)
-                assert ("restic" in output.getvalue()) == (debian is mirror or bool(flags))
+                assert ("restic" in output.getvalue()) == bool(with_package or flags)
                 assert ("warning: it gets no restic" in output.getvalue()) == bool(flags)
             await releases.prune(node.shell)
             program = f"/opt/orchestra/restic/{BUNDLE_EXECUTABLE_PATH}"
@@ -79,6 +79,9 @@ async def test_a_lost_fleet_returns_from_the_bucket_in_one_command(bucket, tmp_p
         (laptop.home / "shop/main.py").write_text("import signal\nsignal.pause()\n")
         (laptop.home / "password").write_text("swordfish\n")
         await laptop.type("orchestra fleet up pi1")
+        assert "restic 0.18.1" in machines.run(
+            "pi1", f"/opt/orchestra/restic/{BUNDLE_EXECUTABLE_PATH} version"
+        )
         await laptop.type(f"orchestra push -q shop shop:1 && orchestra apply -f db.yaml && {RUNS}")
         await laptop.type("orchestra exec db-0 -- sh -c 'echo row >/data/rows'")
         await laptop.type("orchestra create secret generic s --from-literal=k=v")

@@ -68,7 +68,7 @@ class Confinement:
 
     def _programs(self) -> list[Path]:
         bundle = self.program.parent.parent
-        # The restic of `orchestra fleet` is a script, beside the real program and its libraries.
+        # Debian's restic is started by a script, beside the real program and its libraries.
         own = bundle if (bundle / "libexec/restic").is_file() else self.program
         return [each for each in (*map(Path, _SYSTEM_PATHS), own) if each.exists()]
 

@@ -101,17 +101,14 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
     with _restic_in(work, _Link(stream, check_room)) as restic:
         assert restic.lock is not None
         try:
-            # restic 0.14 lacks this flag, and writes the holes of sparse files as zeros.
-            has_holes = b"--sparse" in restic.run(["restore", "--help"], task.password)
             free = budget.remaining()[0]
             # restic allocates a whole file at once, so `check_room` alone would come too late.
             if not 0 < task.size < free // 2:
-                needed = restored_bytes(_open_packs(restic, task, work), task.snapshot, has_holes=has_holes)
+                needed = restored_bytes(_open_packs(restic, task, work), task.snapshot)
                 tree.require_bytes(needed, free)
-            sparse = ["--sparse"] if has_holes else []
             confined = _confined(restic, work, _writable_folder(restic, target))
             confined.run(
-                ["restore", "--quiet", "--no-lock", *sparse, f"--target={target}", task.snapshot],
+                ["restore", "--quiet", "--no-lock", "--sparse", f"--target={target}", task.snapshot],
                 task.password,
             )
             entries = list(target.iterdir())

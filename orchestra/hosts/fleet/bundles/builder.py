@@ -15,6 +15,7 @@ from orchestra.base.dashboard_libraries import REMEDY, lacks_libraries
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.debian.archive import ArchiveUnreachable, DebianArchive
 from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
+from orchestra.hosts.debian.restic import RESTIC
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
@@ -22,9 +23,10 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, locked_python
 from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
+from orchestra.hosts.restic import locked_package, locked_restic
 from orchestra.images.workspace import BuildWorkspace, open_workspace
 from orchestra.locked import NEWEST_PYTHON_WITH_CEL, PYTHON_FILE, has_binary_builds, read_own
-from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, python_packages, python_version
+from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, packages_for, python_version
 
 
 class BundleBuilder:
@@ -44,7 +46,7 @@ class BundleBuilder:
     ) -> None:
         self._debian = debian or DebianArchive()
         # The newest version of each program by architecture, or the error of its download.
-        self._programs: dict[tuple[DebianProgram, str], BundlePart | OrchestraError] = {}
+        self._programs: dict[tuple[DebianProgram, str] | CondaPackage, BundlePart | OrchestraError] = {}
         self._programs_lock = asyncio.Lock()
         self._source_path = source
         self._cache = cache
@@ -77,7 +79,7 @@ class BundleBuilder:
         if has_binary_builds(facts.user_arch, facts.libc, facts.libc_version):
             # A release from before the lock runs on this one's Python.
             python_list = (await self._get_source()).text_of(PYTHON_FILE) or read_own(PYTHON_FILE)
-            packages = tuple(python_packages(python_list, facts.user_arch))
+            packages = tuple(packages_for(python_list, facts.user_arch))
             try:
                 return await self._build_once(host(python_version(packages)), packages)
             except OrchestraError as error:
@@ -142,6 +144,23 @@ class BundleBuilder:
             if cached:
                 return BundlePart(*cached)
         raise part_or_error
+
+    async def restic(self, facts: MachineFacts, *, may_be_old: bool) -> BundlePart:
+        """Returns the locked restic if the host's platform has one, or else Debian's, like `program`."""
+        package = locked_package(facts.user_arch, facts.libc)
+        if package is None:
+            return await self.program(RESTIC, facts.user_arch, may_be_old=may_be_old)
+        async with self._programs_lock:
+            if package not in self._programs:
+                try:
+                    with self._workspace() as workspace:
+                        self._programs[package] = BundlePart(*await locked_restic(package, workspace))
+                except OrchestraError as error:
+                    self._programs[package] = error
+        part_or_error = self._programs[package]
+        if isinstance(part_or_error, OrchestraError):
+            raise part_or_error
+        return part_or_error
 
     async def _get_source(self) -> ReleaseSource:
         async with self._source_lock:

@@ -8,7 +8,7 @@ All functions raise OrchestraError. A host has this layout in /opt/orchestra (RO
     current, previous   links to the release in use, and to the one before it
     haproxy             a link to the newest HAProxy part; absent if the host's own HAProxy is suitable
     wireguard           a link to the newest wireguard-go part; absent unless the host needs one
-    restic              a link to the newest restic part, likewise
+    restic              a link to the newest restic part
 
 The scripts create a release's virtual environment themselves, because a host may lack Python's venv module.
 The `#!` line of a release's `bin/orchestra` names releases/NAME/bin/python, not a path through `current`. So

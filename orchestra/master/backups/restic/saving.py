@@ -50,8 +50,18 @@ class ResticBackup:
     def _password(self) -> Password:
         return Password(self._settings.read_password())
 
+    @cached_property
+    def _restic_problem(self) -> str:
+        """Why this master has no restic, or "". A job tries only once to download it."""
+        try:
+            require_restic(f"master {self._job.master}" if self._job.master else "the leading master")
+        except OrchestraError as error:
+            return str(error)
+        return ""
+
     def _repository(self, path: str) -> Repository:
-        require_restic(f"master {self._job.master}" if self._job.master else "the leading master")
+        if self._restic_problem:
+            raise OrchestraError(self._restic_problem)
         self._settings.cache.mkdir(mode=0o700, exist_ok=True)
         return Repository(self._destination, path, self._password, self.traffic, self._settings.cache)
 
@@ -105,8 +115,8 @@ class ResticBackup:
                 raise OrchestraError("its node is not ready")
             await scrubbing.set_damaged_files_aside(repository, source)
         if is_healing or source.has_unindexed_data:
-            # restic uploads exactly what its index lacks. Newer versions also call this `repair index`.
-            await repository.run(["rebuild-index", "--quiet"])
+            # restic uploads exactly what its index lacks.
+            await repository.run(["repair", "index", "--quiet"])
             source.has_unindexed_data = False
         snapshot, result = await save_source(repository, client, data, backup, on_progress)
         if is_healing and result.unreadable:

@@ -22,7 +22,7 @@ from tests.integration.agents.volumes.trees import change, facts
 from tests.needs import needs, needs_root
 from tests.waiting import until
 
-pytestmark = needs("restic", "/usr/bin/restic")
+pytestmark = needs("restic")
 MIB = 1 << 20
 
 
@@ -34,10 +34,8 @@ def home(tmp_path, monkeypatch):
     return tmp_path / "h[o]me*"
 
 
-@pytest.fixture(params=["newest", "debian"])
-def repository(request, tmp_path, monkeypatch):
-    if request.param == "debian":
-        monkeypatch.setenv("PATH", "/usr/bin", prepend=":")
+@pytest.fixture
+def repository(tmp_path):
     return Repository(tmp_path / "repository")
 
 

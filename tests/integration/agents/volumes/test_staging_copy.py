@@ -18,37 +18,39 @@ from orchestra_agent.volumes.copier.verbs import run_command
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
 from orchestra_agent.volumes.mirrors.drbd import Resource
 from orchestra_agent.volumes.mirrors.mounter import Mounter
+from tests.integration.backups.restic_clusters import remove_restic
 from tests.waiting import until
 
 
 @pytest.mark.parametrize(("verb", "target"), [("BACK_UP", "copy"), ("RECOVER", "snapshots/restored")])
 def test_a_node_without_restic_says_what_to_install_and_changes_nothing(verb, target, tmp_path, monkeypatch):
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
-    monkeypatch.setattr(locating, "FLEET_FOLDER", str(tmp_path))
+    remove_restic(monkeypatch, tmp_path)
     (tmp_path / "data").mkdir()
     received = io.BytesIO()
     FrameStream(received, received).send_bytes(ResticTask(password="secret").SerializeToString())
     received.seek(0)
     sent = io.BytesIO()
     command = CopyCommand(verb=verb, source="data", target=target)
-    with pytest.raises(OrchestraError, match=f"{locating.NO_RESTIC}: install restic"):
+    with pytest.raises(
+        OrchestraError, match=r"has no restic 0.18, and cannot download it \(.*no-cache.*copy restic"
+    ):
         run_command(command, tmp_path, FrameStream(received, sent), lambda: pytest.fail("pods were paused"))
-    assert (os.listdir(tmp_path), sent.getvalue()) == (["data"], b"")
+    assert (sorted(os.listdir(tmp_path)), sent.getvalue()) == (["data", "no-cache"], b"")
 
 
-def test_an_old_restic_is_named_and_a_newer_one_is_preferred(tmp_path, monkeypatch):
-    for version in ("0.12.1", "0.14.0"):
+def test_other_versions_are_ignored_and_the_tested_one_is_fetched_on_first_need(tmp_path, monkeypatch):
+    remove_restic(monkeypatch, tmp_path)
+    versions = "0.14.0", "0.19.0", "0.18.0"
+    for version in versions:
         (tmp_path / version).mkdir()
         (tmp_path / version / "restic").write_text(f"#!/bin/sh\necho restic {version} compiled with go1.18\n")
         (tmp_path / version / "restic").chmod(0o755)
-    monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
-    monkeypatch.setattr(locating, "FLEET_FOLDER", str(tmp_path))
-    monkeypatch.setenv("PATH", f"{tmp_path}/0.12.1")
-    with pytest.raises(OrchestraError, match=r"is version 0.12.1\): install restic 0.14"):
-        locating.require_restic("it")
-    monkeypatch.setenv("PATH", f"{tmp_path}/0.12.1:{tmp_path}/0.14.0")
-    assert locating.require_restic("it") == f"{tmp_path}/0.14.0/restic"
+    monkeypatch.setenv("PATH", ":".join(f"{tmp_path}/{version}" for version in versions))
+    assert locating.require_restic("it") == f"{tmp_path}/0.18.0/restic"
+    (tmp_path / "0.18.0/restic").unlink()
+    # The checkout has the locked package.
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    assert locating.require_restic("it") == f"{tmp_path}/cache/orchestra/restic/bin/restic"
 
 
 @pytest.fixture

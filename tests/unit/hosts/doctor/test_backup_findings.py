@@ -3,7 +3,6 @@
 import pytest
 
 from orchestra.hosts.doctor.backups import backup_findings, restic_findings
-from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.pb import core
 
@@ -19,10 +18,9 @@ from orchestra.pb import core
     ],
 )
 def test_restic_is_missed_only_where_backups_need_it(role, flags, has_restic, is_used_on_nodes, said):
-    facts = MachineFacts(programs=frozenset(["apt-get"]))
     purpose = MachinePurpose(frozenset([role]), flags={role: flags})
-    found = restic_findings(facts, purpose, has_restic=has_restic, is_used_on_nodes=is_used_on_nodes)
-    assert [said in each.problem and "install -y restic" in each.fix for each in found] == (
+    found = restic_findings(purpose, has_restic=has_restic, is_used_on_nodes=is_used_on_nodes)
+    assert [said in each.problem and "copy restic 0.18" in each.remedy for each in found] == (
         [True] if said else []
     )
 

@@ -10,7 +10,7 @@ from orchestra_agent.volumes.copier.amending.nodes import decode_tree
 _DISK_BLOCK_BYTES: Final = 4096
 
 
-def restored_bytes(packs: Packs, snapshot: str, *, has_holes: bool) -> int:
+def restored_bytes(packs: Packs, snapshot: str) -> int:
     """Unlike `restic stats`, this counts whole disk blocks, and no holes. Raises: OrchestraError."""
     zeros = hashlib.sha256(bytes(CHUNK_BYTES_MIN)).hexdigest()
     trees = [json.loads(packs.decode(packs.read_file("snapshots", snapshot)))["tree"]]
@@ -26,6 +26,5 @@ def restored_bytes(packs: Packs, snapshot: str, *, has_holes: bool) -> int:
             if node.get("links", 1) > 1:
                 linked.add(inode)
             total += -(-node.get("size", 0) // _DISK_BLOCK_BYTES) * _DISK_BLOCK_BYTES
-            if has_holes:
-                total -= node["content"].count(zeros) * CHUNK_BYTES_MIN
+            total -= node["content"].count(zeros) * CHUNK_BYTES_MIN
     return total
