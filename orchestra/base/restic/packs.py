@@ -1,10 +1,11 @@
 """Reads and writes the encrypted files of a restic repository. Everything raises OrchestraError."""
 
 import functools
+import itertools
 import json
 import struct
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final, Literal, NotRequired, TypedDict
@@ -25,6 +26,10 @@ _PACK_BYTES: Final = 4 << 20
 _INDEX_BLOBS_MAX: Final = 20_000
 _COMPRESSED_JSON: Final = b"\2"
 
+# A chunk's pack, its offset and length there, and whether it is compressed. Packed, to save memory.
+_PLACE: Final = struct.Struct(">32sII?")
+
+Send = Callable[[RestRequest], RestResponse]
 BlobType = Literal["data", "tree"]
 
 
@@ -38,35 +43,55 @@ class _Blob(TypedDict):
     uncompressed_length: NotRequired[int]
 
 
-class Packs:
-    """The blobs of one repository. `cache` is restic's cache folder, which saves downloads."""
+def open_key(send: Send, password: str) -> Key:
+    """Returns the repository's master key."""
+    key = Password(password).open(_request(send, "GET", f"/keys/{name}") for name in _list(send, "keys"))
+    if key is None:
+        raise OrchestraError("the password does not open the restic repository")
+    return key
 
-    def __init__(self, send: Callable[[RestRequest], RestResponse], password: str, cache: Path) -> None:
-        self._send = send
-        key_files = (self._request("GET", f"/keys/{name}") for name in self._list("keys"))
-        key = Password(password).open(key_files)
-        if key is None:
-            raise OrchestraError("the password does not open the restic repository")
-        self._key: Key = key
+
+def _request(
+    send: Send, method: str, path: str, body: bytes = b"", offset: int = 0, length: int = 0
+) -> bytes:
+    response = send(RestRequest(method=method, path=path, body=body, offset=offset, length=length))
+    if response.status not in (HTTPStatus.OK, HTTPStatus.PARTIAL_CONTENT):
+        raise OrchestraError(f"the restic repository answers {response.status} to {method} {path}")
+    return response.body
+
+
+def _list(send: Send, folder: str) -> list[str]:
+    return [each["name"] for each in json.loads(_request(send, "GET", f"/{folder}/"))]
+
+
+class Packs:
+    """The blobs of one repository. `cache` is restic's cache folder, which saves downloads.
+
+    `read_chunks` needs `reads_chunks`, which takes 200 bytes of memory for each chunk in the repository.
+    """
+
+    def __init__(self, send: Send, key: Key, cache: Path | None, *, reads_chunks: bool = False) -> None:
+        self._request = functools.partial(_request, send)
+        self.names_in = functools.partial(_list, send)
+        self._key = key
+        self._reads_chunks = reads_chunks
+        self._places: dict[bytes, bytes] = {}
         config = json.loads(self.decode(self._request("GET", "/config")))
         if config["version"] not in (1, 2):
             raise OrchestraError(f"the restic repository has the unknown format {config['version']}")
         self._compresses = config["version"] == 2
-        self._cache = cache / config["id"]
+        self._cache = cache and cache / config["id"]
         self._read_pack = functools.lru_cache(4)(functools.partial(self.read_file, "data"))
         # The pack and the place of each directory, by its ID.
         self._trees: dict[str, tuple[str, _Blob]] = {}
         # The plain size of each chunk, by its ID. The small ones of the index are left out, to save memory.
         self.chunk_sizes: dict[str, int] = {}
-        for name in self._list("index"):
+        for name in self.names_in("index"):
             self._load_index(name)
         # The pack that is being filled, and the packs that are in no index file yet.
         self._pack = bytearray()
         self._blobs: list[_Blob] = []
         self._unindexed: dict[str, list[_Blob]] = {}
-
-    def _list(self, folder: str) -> list[str]:
-        return [each["name"] for each in json.loads(self._request("GET", f"/{folder}/"))]
 
     def _load_index(self, name: str) -> None:
         for pack in json.loads(self.decode(self.read_file("index", name)))["packs"] or ():
@@ -74,18 +99,16 @@ class Packs:
                 size = blob.get("uncompressed_length") or blob["length"] - OVERHEAD_BYTES
                 if blob["type"] == "tree":
                     self._trees[blob["id"]] = pack["id"], blob
-                elif size >= CHUNK_BYTES_MIN:
+                    continue
+                if size >= CHUNK_BYTES_MIN:
                     self.chunk_sizes[blob["id"]] = size
-
-    def _request(self, method: str, path: str, body: bytes = b"") -> bytes:
-        response = self._send(RestRequest(method=method, path=path, body=body))
-        if response.status != HTTPStatus.OK:
-            raise OrchestraError(f"the restic repository answers {response.status} to {method} {path}")
-        return response.body
+                if self._reads_chunks:
+                    place = bytes.fromhex(pack["id"]), blob["offset"], blob["length"], _is_compressed(blob)
+                    self._places[bytes.fromhex(blob["id"])] = _PLACE.pack(*place)
 
     def read_file(self, folder: str, name: str) -> bytes:
-        cached = self._cache / folder / name[:2] / name
-        content = cached.read_bytes() if cached.exists() else b""
+        cached = self._cache and self._cache / folder / name[:2] / name
+        content = cached.read_bytes() if cached and cached.exists() else b""
         is_intact = file_name(content) == name
         return content if is_intact else self._request("GET", f"/{folder}/{name}")
 
@@ -106,8 +129,27 @@ class Packs:
         if blob_id not in self._trees:
             raise OrchestraError(f"the restic repository lacks the tree {blob_id[:8]}")
         pack, blob = self._trees[blob_id]
-        plain = self._key.decrypt(self._read_pack(pack)[blob["offset"] : blob["offset"] + blob["length"]])
-        return zstd.decompress(plain) if blob.get("uncompressed_length") else plain
+        sealed = self._read_pack(pack)[blob["offset"] : blob["offset"] + blob["length"]]
+        return self._open_blob(blob_id, sealed, is_compressed=_is_compressed(blob))
+
+    def read_chunks(self, blob_ids: Iterable[str]) -> Iterator[bytes]:
+        """Yields the content of data blobs. A repeated one, as in a hole, is fetched only once."""
+        for blob_id, repeats in itertools.groupby(blob_ids):
+            place = self._places.get(bytes.fromhex(blob_id))
+            if place is None:
+                raise OrchestraError(f"the restic repository lacks the chunk {blob_id[:8]}")
+            pack, offset, length, is_compressed = _PLACE.unpack(place)
+            sealed = self._request("GET", f"/data/{pack.hex()}", offset=offset, length=length)
+            plain = self._open_blob(blob_id, sealed, is_compressed=is_compressed)
+            yield from (plain for _ in repeats)
+
+    def _open_blob(self, blob_id: str, sealed: bytes, *, is_compressed: bool) -> bytes:
+        plain = self._key.decrypt(sealed)
+        if is_compressed:
+            plain = zstd.decompress(plain)
+        if file_name(plain) != blob_id:
+            raise OrchestraError(f"the blob {blob_id[:8]} of the restic repository is damaged")
+        return plain
 
     def add(self, blob_type: BlobType, plain: bytes) -> str:
         """Adds a blob, and returns its ID. It is in the repository after the next `flush`."""
@@ -144,6 +186,10 @@ class Packs:
         self._unindexed[name] = self._blobs
         self._pack = bytearray()
         self._blobs = []
+
+
+def _is_compressed(blob: _Blob) -> bool:
+    return bool(blob.get("uncompressed_length"))
 
 
 def _header_entry(blob: _Blob) -> bytes:

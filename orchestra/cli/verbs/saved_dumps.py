@@ -4,6 +4,8 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
 from orchestra.cli.verbs.stored_backups import local_backup, restore_of
+from orchestra.master.backups.restic.browsing import read_file
+from orchestra.master.backups.restic.layout import DUMP_FILE
 from orchestra.master.backups.restoring.files import open_repository
 from orchestra.master.backups.restoring.sources import SavedSources, full_copy
 from orchestra.objects.volumes.backups import describe
@@ -25,7 +27,7 @@ async def print_dump(session: Session) -> int:
         out = ByteWriter(session.out)
         if data.reference:
             async with open_repository(backup, data.reference.repository) as repository:
-                await repository.read_dump(data.reference.snapshot, out.write)
+                await read_file(repository, data.reference.snapshot, DUMP_FILE, out.write)
             return 0
         # The checksum is compared only at the end, and a database must not get a damaged dump.
         async for _ in full_copy(backup, saved):

@@ -30,8 +30,9 @@ from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.base.restic.locating import require_restic
-from orchestra.base.restic.packs import Packs
+from orchestra.base.restic.packs import Packs, open_key
 from orchestra.base.restic.running import Restic, ResticFailed
+from orchestra.base.restic.snapshot_files import SnapshotFiles
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
@@ -104,7 +105,7 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
             free = budget.remaining()[0]
             # restic allocates a whole file at once, so `check_room` alone would come too late.
             if not 0 < task.size < free // 2:
-                needed = restored_bytes(_open_packs(restic, task, work), task.snapshot)
+                needed = restored_bytes(SnapshotFiles(_open_packs(restic, task, work), task.snapshot))
                 tree.require_bytes(needed, free)
             confined = _confined(restic, work, _writable_folder(restic, target))
             confined.run(
@@ -225,7 +226,7 @@ def _writable_folder(restic: Restic, path: Path) -> Place:
 
 
 def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
-    return Packs(restic.handle, task.password, work / _CACHE_FOLDER)
+    return Packs(restic.handle, open_key(restic.handle, task.password), work / _CACHE_FOLDER)
 
 
 @contextlib.contextmanager

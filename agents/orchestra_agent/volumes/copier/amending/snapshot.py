@@ -9,9 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.restic.nodes import Node, decode_tree, encode_tree
 from orchestra.base.restic.packs import CHUNK_BYTES_MIN, Packs
 from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.amending.nodes import Node, decode_tree, encode_tree, node_of
+from orchestra_agent.volumes.copier.amending.nodes import node_of
 from orchestra_agent.volumes.copier.amending.staging import Staging
 from orchestra_agent.volumes.copier.live.changes import ChangeTracker
 from orchestra_agent.volumes.copier.live.fingerprints import fingerprint
