@@ -6,6 +6,7 @@ A detached claim keeps its data, under an identity that no conversion asks for. 
 from collections.abc import Collection, Iterable
 
 from orchestra.compose.conversion.claims import LEFT_BY_DOWN
+from orchestra.compose.conversion.data.anonymous import anonymous_volume_of
 from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.labels import PROJECT_LABEL, label_value
 from orchestra.compose.requests import with_annotations
@@ -24,10 +25,10 @@ def is_anonymous(obj: ApiObject) -> bool:
 def claims_of(project_name: str, services: Collection[str], objects: Iterable[ApiObject]) -> list[ApiObject]:
     """Returns the attached anonymous volumes of these services, or of all."""
     found = []
-    for claim in filter(is_anonymous, objects):
-        service = claim.metadata.annotations[IDENTITY].removeprefix(_PREFIX).partition(":")[0]
+    for claim in objects:
+        volume = anonymous_volume_of(claim)
         is_own = claim.metadata.labels.get(PROJECT_LABEL) == label_value(project_name)
-        if is_own and service and (not services or service in services):
+        if is_own and volume and (not services or volume.service in services):
             found.append(claim)
     return found
 

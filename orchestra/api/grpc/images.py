@@ -8,9 +8,11 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import TYPE_CHECKING
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.objects import list_bounded_page
 from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.kinds import NODE
@@ -25,6 +27,9 @@ if TYPE_CHECKING:
 IMAGES = pb.DESCRIPTOR.services_by_name["Images"]
 # A message that exceeds the agent's size limit would end its whole session.
 _REQUEST_BYTES_MAX = 1 << 20
+# In a larger cluster, the master chooses among the first nodes.
+_NODES_MAX = 500
+_NODES_BYTES_MAX = 8 << 20
 
 
 class ImagesService:
@@ -48,15 +53,42 @@ class ImagesService:
         return await self._unary("Prune", request, agent.ImageCommand(prune=request), context)
 
     async def Pull(self, request: pb.PullRequest, context: Context | None) -> AsyncGenerator[bytes, None]:
+        if request.policy not in ("", "Always", "IfNotPresent", "Never"):
+            raise BadRequest("the policy must be Always, IfNotPresent or Never")
         if (hub := self._agents.hub) is None:
             answers = self._forwarding.stream(
                 f"/{IMAGES.full_name}/Pull", request.SerializeToString(), context
             )
+        elif request.namespace and not request.node:
+            answers = self._pull_on_any_node(hub, request)
         else:
             answers = self._run_on_agent(hub, request.node, agent.ImageCommand(pull=request))
         async with aclosing(answers):
             async for answer in answers:
                 yield answer
+
+    async def _pull_on_any_node(
+        self, hub: "AgentHub", request: pb.PullRequest
+    ) -> AsyncGenerator[bytes, None]:
+        await import_in_thread("orchestra.control.agents.pull_attempts")
+        from orchestra.control.agents.pull_attempts import plan_pull_attempts
+
+        page = await list_bounded_page(self._objects, NODE, "", _NODES_MAX, _NODES_BYTES_MAX)
+        attempts = plan_pull_attempts(request, [NODE.message.FromString(each) for each in page.items])
+        failures = {}
+        for attempt in attempts:
+            answers = self._run_on_agent(hub, attempt.node, agent.ImageCommand(pull=attempt))
+            try:
+                async with aclosing(answers):
+                    async for answer in answers:
+                        yield answer
+                return
+            except (BadRequest, Unavailable) as error:
+                if attempt.policy == request.policy:
+                    failures[attempt.node] = error.message
+        if not failures:
+            raise Unavailable("no node of the cluster is ready")
+        raise BadRequest("; ".join(f"node {node}: {message}" for node, message in failures.items()))
 
     async def _unary(
         self,

@@ -163,12 +163,23 @@ class Update:
         deleted = self.plan(self.target.existing or ()).delete_before
         return [obj for obj in deleted if obj.metadata.labels.get(SERVICE_LABEL, "") not in ("", *labels)]
 
+    def _plans(self, existing: Sequence[ApiObject]) -> Iterator[UpdatePlan]:
+        yield self.plan(existing)
+        if recreated := self.options.recreated:
+            yield plan_update(
+                self.conversion,
+                existing,
+                services=recreated,
+                remove_orphans=self.options.remove_orphans,
+                recreate=True,
+            )
+
+    def conflicts(self) -> list[str]:
+        plans = self._plans(self.target.existing or ())
+        return list(dict.fromkeys(each for plan in plans for each in plan.conflicts))
+
     def _deleted_first(self, existing: Sequence[ApiObject]) -> list[ApiObject]:
-        found = list(self.plan(existing).delete_before)
-        if self.options.recreated:
-            found += plan_update(
-                self.conversion, existing, services=self.options.recreated, recreate=True
-            ).delete_before
+        found = (obj for plan in self._plans(existing) for obj in plan.delete_before)
         return list({object_key(obj): obj for obj in found}.values())
 
     def _steps(self, existing: Sequence[ApiObject]) -> Steps:
@@ -325,7 +336,8 @@ async def prepare(
     renewed: list[ApiObject] = []
     if options.renews_volumes:
         renewed = anonymous_volumes.claims_of(project.name, options.recreated, target.existing or ())
-        target = replace(target, existing=anonymous_volumes.as_detached(renewed, target.existing or ()))
+        existing = anonymous_volumes.as_detached(renewed, target.existing or ())
+        target = replace(target, existing=existing, renewed_services=options.recreated)
     conversion = convert(project, target, validates=options.validates)
     notes = _notes_for(conversion, services)
     _raise_errors(notes)
@@ -334,8 +346,8 @@ async def prepare(
     if options.from_docker is None:
         await noticing.report_volumes(session, project, target, update.objects)
     plan = update.plan(target.existing or ())
-    if plan.conflicts:
-        raise Reported([*(f"error: {each}" for each in plan.conflicts), "Nothing was changed."])
+    if conflicts := update.conflicts():
+        raise Reported([*(f"error: {each}" for each in conflicts), "Nothing was changed."])
     if plan.orphans and not options.remove_orphans:
         session.warn(
             f"warning: the project has services that the files do not define: {', '.join(plan.orphans)}. "

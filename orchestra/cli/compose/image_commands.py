@@ -3,7 +3,7 @@
 import asyncio
 from dataclasses import replace
 
-from orchestra.base.errors import OrchestraError, Reported
+from orchestra.base.errors import Reported
 from orchestra.cli.compose.facts import read_target
 from orchestra.cli.compose.images import check_image_names
 from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of
@@ -30,8 +30,6 @@ async def run_pull(session: Session) -> int:
     progress = progress_of(session, is_quiet=options.quiet)
     deployed = DeployedProject(session.client, project.name, namespace_for(session, project.name))
     nodes = NodeImages(deployed, await read_target(deployed), progress)
-    if not nodes.nodes:
-        raise OrchestraError("no node can be asked to pull: none is ready, or you may not list the nodes")
     built_names = {plan.name for plan in plan_builds(project)}
     digests = {}
     errors = []

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from orchestra.base.errors import Forbidden, Reported
+from orchestra.base.errors import OrchestraError, Reported
 from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of
 from orchestra.cli.compose.projects import DeployedProject, progress_of
 from orchestra.cli.local.progress import ProgressPrinter
@@ -115,13 +115,13 @@ class _Provider:
         # After `down`, a project that has moved from Docker still has the images that it ran there.
         self._references |= {service: copies[name] for service, name in images.items() if name in copies}
         images = {service: copies.get(name, name) for service, name in images.items()}
-        if self._nodes.nodes:
-            try:
-                await self._provide_all(images)
-            except Forbidden:
-                self._warn_of_unknown_images("you may not ask the nodes about images")
-        else:
-            self._warn_of_unknown_images("you may not list the nodes, or none is ready")
+        await self._provide_all(images)
+        # The conversion compares the VOLUMEs of the old and the new version.
+        for service in services:
+            deployed = planned.deployed_container(service)
+            old = deployed[0].image if deployed else ""
+            if old and old not in self._facts and (image := await self._nodes.find(service, old)):
+                self._remember(old, image)
         # An update of some services keeps the record, from which the next one would take the older image.
         await self._nodes.record_digests(self._newer_digests)
         if not self._policy.is_dry_run:
@@ -131,9 +131,6 @@ class _Provider:
             )
         target = replace(self._target, references=self._references, images=self._facts)
         return pin_images(self._project, target, self._digests, recreated)
-
-    def _warn_of_unknown_images(self, reason: str) -> None:
-        self._session.warn(f"warning: {reason}, so only the volumes that the file names outlast an update")
 
     async def _builds(self) -> "Builds":
         if self._opened_builds is None:
@@ -175,7 +172,7 @@ class _Provider:
             if self._policy.pull == "never":
                 return False
             await self._pull(plan.service, plan.name)
-        except (PullFailure, Forbidden):
+        except PullFailure:
             self._pull_progress.say(f"Image {plan.name}  Cannot be pulled, so it is built")
             return False
         return True
@@ -276,12 +273,12 @@ class _Provider:
         return bool(reference)
 
     def _remember(self, reference: str, image: pb.Image) -> None:
-        # An agent of an earlier release does not report the settings.
-        if image.HasField("settings"):
-            settings = image.settings
-            self._facts[reference] = ImageFacts(
-                tuple(settings.volumes), tuple(settings.exposed_ports), tuple(settings.health_test)
-            )
+        if not image.HasField("settings"):
+            raise OrchestraError(f"an agent is too old to report the VOLUMEs of {reference}: upgrade it")
+        settings = image.settings
+        self._facts[reference] = ImageFacts(
+            tuple(settings.volumes), tuple(settings.exposed_ports), tuple(settings.health_test)
+        )
 
 
 def _is_version_of(name: str, reference: str) -> bool:

@@ -12,6 +12,7 @@ import asyncio
 import json
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, OrchestraError, Unavailable
@@ -35,6 +36,8 @@ _RECORD_KEY: Final = "digests.json"
 # The most nodes on which one image is looked for or pulled. Other nodes pull it when a pod needs it.
 _NODES_MAX: Final = 16
 _PROGRESS_INTERVAL_SECONDS: Final = 1.0
+# For a user without rights on nodes, the master chooses the node.
+_ANY_NODE: Final = ""
 
 
 class PullFailure(OrchestraError):
@@ -81,6 +84,15 @@ class NodeImages:
 
     async def find(self, service: str, image: str) -> pb.Image | None:
         """Returns the image if a node has it."""
+        if self.nodes:
+            with suppress(Forbidden):
+                return await self._find_on_nodes(service, image)
+        try:
+            return await self._pull_on(_ANY_NODE, image, await self._pull_secrets(), policy="Never")
+        except PullFailure:
+            return None
+
+    async def _find_on_nodes(self, service: str, image: str) -> pb.Image | None:
         # As on the node, the masters' image of a name takes precedence over that of Docker Hub.
         names = parse_reference(image).names_on_nodes()
         # A node's status lists only its largest images, and only after a delay.
@@ -99,6 +111,12 @@ class NodeImages:
     async def pull(self, service: str, image: str) -> pb.Image:
         """Pulls an image on the nodes that use it, or else on one node. Raises: PullFailure, ApiError."""
         secrets = await self._pull_secrets()
+        if self.nodes:
+            with suppress(Forbidden):
+                return await self._pull_on_nodes(service, image, secrets)
+        return await self._pull_on(_ANY_NODE, image, secrets)
+
+    async def _pull_on_nodes(self, service: str, image: str, secrets: Sequence[bytes]) -> pb.Image:
         # An away node gets the registry logins only if the service's pod has brought them there.
         untrusted = self._away.keys() - {each.pod.spec.nodeName for each in self.containers(service)}
         if users := [node for node in self._nodes_with(service, image) if node not in untrusted]:
@@ -113,21 +131,25 @@ class NodeImages:
                 return await self._pull_on(name, image, () if name in untrusted else secrets)
             except PullFailure as failure:
                 failures.append(str(failure))
-        raise PullFailure("; ".join(failures) or "no node is ready")
+        raise PullFailure("; ".join(failures))
 
-    async def _pull_on(self, node: str, image: str, secrets: Sequence[bytes]) -> pb.Image:
-        name = image.partition("@")[0]
+    async def _pull_on(
+        self, node: str, image: str, secrets: Sequence[bytes], policy: str = "Always"
+    ) -> pb.Image:
+        title = f"Image {image.partition('@')[0]}  Pulling" + (f" on {node}" if node else "")
         first_at = time.monotonic() + _PROGRESS_INTERVAL_SECONDS
 
         def show(arrived: int, total: int) -> None:
             if time.monotonic() >= max(first_at, self._next_progress_at):
                 self._next_progress_at = time.monotonic() + _PROGRESS_INTERVAL_SECONDS
-                self._progress.show(f"Image {name}  Pulling on {node}{format_pull_progress(arrived, total)}")
+                self._progress.show(title + format_pull_progress(arrived, total))
 
         try:
-            return await self._deployed.client.pull_image(node, image, secrets=secrets, progress=show)
+            return await self._deployed.client.pull_image(
+                node, image, secrets=secrets, namespace=self._deployed.namespace, policy=policy, progress=show
+            )
         except BadRequest as error:
-            raise PullFailure(f"node {node}: {error.message}") from None
+            raise PullFailure(f"node {node}: {error.message}" if node else error.message) from None
 
     async def _pull_secrets(self) -> list[bytes]:
         """Returns the registry logins that the project's pods get from their ServiceAccount."""

@@ -60,15 +60,19 @@ class ImageCalls:
         image: str,
         *,
         secrets: Sequence[bytes] = (),
+        namespace: str = "",
+        policy: str = "Always",
         progress: Callable[[int, int], None] = lambda arrived, total: None,
         timeout: float | None = None,
     ) -> pb.Image:
         """Makes a node pull an image, and returns the image. By default the call has no deadline.
 
         `secrets` are the .dockerconfigjson values of pull secrets. `progress` is called with the bytes that
-        have arrived and the total, which is 0 at first.
+        have arrived and the total, which is 0 at first. `policy` is a container's `imagePullPolicy`.
+
+        If `node` is "", the master chooses one, and it takes only the right to create pods in `namespace`.
         """
-        request = pb.PullRequest(node=node, image=image, secrets=secrets)
+        request = pb.PullRequest(node=node, image=image, secrets=secrets, namespace=namespace, policy=policy)
         attempts = self._connection.attempts(timeout)
         while True:
             endpoint = await self._connection.endpoint(attempts)

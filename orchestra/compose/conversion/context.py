@@ -83,6 +83,10 @@ class Context:
         """Returns a service's container in its stored workload, and the name that the file gave its image."""
         return self._deployed_containers.get(service)
 
+    def is_deployed_with_mount(self, service: str, target: str) -> bool:
+        deployed = self.deployed_container(service)
+        return deployed is not None and any(each.mountPath == target for each in deployed[0].volumeMounts)
+
     @cached_property
     def _deployed_containers(self) -> dict[str, tuple[core.Container, str]]:
         found: dict[str, tuple[core.Container, str]] = {}

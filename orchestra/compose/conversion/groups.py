@@ -48,6 +48,8 @@ class Member:
     options: ContainerOptions = field(default_factory=ContainerOptions)
     # The variables that stand for substituted words (see `container/substituted.py`).
     hidden: dict[str, bytes] = field(default_factory=dict)
+    # The paths of its unsaved volumes (see `data/anonymous.py`).
+    unsaved_volumes: set[str] = field(default_factory=set)
 
     @property
     def has_other_user(self) -> bool:
@@ -75,6 +77,8 @@ class Group:
     required_node: str = ""
     # The names of the pod's claims whose data is on one node.
     local_claims: set[str] = field(default_factory=set)
+    # The value of REPLICA_CLAIMS.
+    replica_claims: dict[str, list[str]] = field(default_factory=dict)
     # Whether the pod uses files or devices of particular nodes.
     is_pinned: bool = False
     # Whether it writes to a volume or a bind mount, or has a device, which no second pod may use meanwhile.

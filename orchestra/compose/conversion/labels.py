@@ -11,7 +11,14 @@ from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects import names
-from orchestra.objects.pods.start_order import NAMESPACE_LABEL, PROJECT_LABEL, SERVICE_LABEL
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.kinds import ApiObject
+from orchestra.objects.pods.start_order import (
+    CONFIG_HASH_LABEL,
+    NAMESPACE_LABEL,
+    PROJECT_LABEL,
+    SERVICE_LABEL,
+)
 from orchestra.pb import core
 
 __all__ = ["NAMESPACE_LABEL", "PROJECT_LABEL", "SERVICE_LABEL"]
@@ -103,3 +110,9 @@ class NameAllocator:
                 name = hashed_name(name, identity + name, self._length_max)
             self.reserve(identity, name)
         return self._names_by_identity[identity]
+
+
+def config_hash_of(obj: ApiObject) -> str:
+    """Returns the hash that changes whenever a workload's pods are replaced, or "" for another object."""
+    template = template_of(obj)
+    return "" if template is None else template.metadata.labels.get(CONFIG_HASH_LABEL, "")

@@ -14,6 +14,12 @@ from orchestra.compose.conversion.binds import (
 )
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.anonymous import (
+    AnonymousVolume,
+    anonymous_volume_of,
+    is_unsaved,
+    normalize_target,
+)
 from orchestra.compose.conversion.docker_api.socket_mounts import DEFAULT_PATH, mount_socket, socket_target
 from orchestra.compose.conversion.extension import EXTENSION, copy_setting, volume_extension
 from orchestra.compose.conversion.files import mount_content, mount_secrets_and_configs
@@ -24,6 +30,7 @@ from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.model import Mount
 from orchestra.compose.project import KeyPath
 from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
+from orchestra.objects.workloads.replica_claims import default_claim_name
 from orchestra.pb import core, meta
 
 # On the claim of an anonymous volume: it stands for a VOLUME of the image, and not for an entry in the file.
@@ -105,7 +112,7 @@ class _Mounts:
                     mount["read_only"] = mount.get("read_only", False) or text.endswith(":ro")
                     entries[target] = entry._replace(mount=mount)
         for index, mount in enumerate(member.service.get("volumes", ())):
-            target = _normalize(mount.get("target", ""))
+            target = normalize_target(mount.get("target", ""))
             if target == "/":
                 self._context.error(
                     member.path("volumes", index), "needs a path in the container other than /"
@@ -121,39 +128,17 @@ class _Mounts:
         return entries
 
     def _image_volumes(self, member: Member, covered: set[str]) -> list[str]:
-        """Returns the image's VOLUMEs that get a claim, because nothing else is mounted there."""
-        group = self._groups[member.name]
-        prefix = _anonymous_identity(member, "")
-        stored = {
-            identity.removeprefix(prefix): claim
-            for identity, claim in self._claims.stored.items()
-            if identity.startswith(prefix)
-        }
+        """Returns the image's VOLUMEs at which nothing else is mounted."""
         facts = self._context.target.images.get(member.container.image)
         if facts is None:
-            targets = {
-                target for target, claim in stored.items() if _FROM_IMAGE in claim.metadata.annotations
-            }
+            claims = (
+                each for each in self._claims.stored.values() if _FROM_IMAGE in each.metadata.annotations
+            )
+            volumes = filter(None, map(anonymous_volume_of, claims))
+            targets = {each.target for each in volumes if each.service == member.name}
         else:
-            targets = {_normalize(volume) for volume in facts.volumes}
-        targets = {each for each in targets - covered - {"/"} if not each.startswith(_KERNEL_FOLDERS)}
-        if group.replicas > 1 or group.is_global:
-            # The node gives each container a folder of its own. `_add_anonymous` reports an unused claim.
-            for target in sorted(targets - stored.keys()):
-                self._context.info(member.path("image"), f"each replica's VOLUME {target} ends with its pod")
-            return sorted(targets & stored.keys())
-        deployed = self._context.deployed_container(member.name)
-        if deployed is not None and deployed[0].image == member.container.image:
-            mounted = {mount.mountPath for mount in deployed[0].volumeMounts}
-            # The image was unknown at the last conversion. A new claim would replace the pod and its data.
-            for target in sorted(targets - stored.keys() - mounted):
-                self._context.warn(
-                    member.path("image"),
-                    f"the data in its VOLUME {target} is lost when the pod is replaced: copy it to a "
-                    "named volume",
-                )
-                targets.remove(target)
-        return sorted(targets)
+            targets = set(map(normalize_target, facts.volumes))
+        return sorted(each for each in targets - covered - {"/"} if not each.startswith(_KERNEL_FOLDERS))
 
     def _as_bind_mount(self, member: Member, target: str, entry: _Entry) -> BindMount | None:
         """Returns an entry as a bind mount, if it is one or is a volume that stands for a folder."""
@@ -296,24 +281,37 @@ class _Mounts:
             self._mount_claim(group, member, target, entry, self._claims.for_volume(key))
 
     def _add_anonymous(self, group: Group, member: Member, target: str, entry: _Entry) -> None:
-        identity = _anonymous_identity(entry.owner, target)
-        owner_group = self._groups[entry.owner.name]
-        if owner_group.replicas > 1 or owner_group.is_global:
-            message = f"each replica has its own {target}, whose data is lost when its pod is replaced"
-            if identity in self._claims.stored:
-                message += (
-                    f". The earlier data stays in the claim {self._claims.stored[identity].metadata.name}"
-                )
-            self._context.warn(entry.path, message)
-            _mount(
-                group, member, target, core.VolumeSource(emptyDir=core.EmptyDirVolumeSource()), target, entry
-            )
+        context = self._context
+        owner = entry.owner
+        owner_group = self._groups[owner.name]
+        first = AnonymousVolume(owner.name, target)
+        if owner_group.is_global:
+            context.warn(entry.path, f"as in Swarm, {target} of a global service ends with its pod")
+        elif is_unsaved(context, owner, target, is_from_image=entry.is_from_image):
+            # A claim would replace the pod. `plan_update` refuses that, whatever the reason.
+            owner.unsaved_volumes.add(target)
+        else:
+            name = self._anonymous_claim(first, f"{owner.name}{target}", entry)
+            if group is owner_group:
+                group.replica_claims[name] = [
+                    self._anonymous_claim(
+                        first._replace(number=index + 1), default_claim_name(name, index), entry
+                    )
+                    for index in range(1, group.replicas)
+                ]
+            self._mount_claim(group, member, target, entry, name)
             return
+        # For a VOLUME that is not mounted, the node gives the container a folder.
+        if not entry.is_from_image or context.is_deployed_with_mount(member.name, target):
+            source = core.VolumeSource(emptyDir=core.EmptyDirVolumeSource())
+            _mount(group, member, target, source, target, entry)
+
+    def _anonymous_claim(self, volume: AnonymousVolume, wanted_name: str, entry: _Entry) -> str:
         labels = entry.mount.get("volume", {}).get("labels")
-        name = self._claims.ensure(identity, f"{entry.owner.name}{target}", entry.path, labels=labels)
+        name = self._claims.ensure(volume.identity, wanted_name, entry.path, labels=labels)
         if entry.is_from_image:
             self._claims.added[name].metadata.annotations[_FROM_IMAGE] = "true"
-        self._mount_claim(group, member, target, entry, name)
+        return name
 
     def _mount_claim(
         self,
@@ -333,8 +331,9 @@ class _Mounts:
             group.local_claims.add(claim)
         if not volume_mount.readOnly:
             group.is_stateful = True
-            if claim in self._claims.added:
-                _add_exclusions(self._claims.added[claim].metadata, member, volume_mount.subPath)
+            for name in (claim, *group.replica_claims.get(claim, ())):
+                if name in self._claims.added:
+                    _add_exclusions(self._claims.added[name].metadata, member, volume_mount.subPath)
 
     def _pin_to_machine(self, group: Group, member: Member) -> None:
         """Pins a pod that has a device, or whose clients know it by its machine's address."""
@@ -357,14 +356,6 @@ def _add_exclusions(claim: meta.ObjectMeta, member: Member, sub_path: str) -> No
         patterns = [pattern_below("/" + sub_path.replace(",", "?"), each) for each in patterns]
     if patterns:
         claim.annotations[EXCLUDE] = ", ".join(sorted({*entries_of(settings_of(claim), EXCLUDE), *patterns}))
-
-
-def _normalize(target: str) -> str:
-    return posixpath.normpath("/" + target.lstrip("/"))
-
-
-def _anonymous_identity(owner: Member, target: str) -> str:
-    return f"anonymous:{owner.name}:{target}"
 
 
 def _mount(

@@ -19,6 +19,7 @@ from orchestra.compose.conversion.labels import (
     NAMESPACE_LABEL,
     PROJECT_LABEL,
     SERVICE_LABEL,
+    config_hash_of,
     containers_of,
     label_value,
 )
@@ -30,6 +31,7 @@ from orchestra.objects.pods import references, start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.volumes import links
 from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.replica_claims import replica_claims_of
 from orchestra.pb import apps, batch, core, storage
 
 _EXPOSE_MANAGERS: Final = ("kubectl-expose", "orchestra-expose")
@@ -123,9 +125,10 @@ def plan_update(
         elif not label and DATA_LABEL not in obj.metadata.labels and not services:
             after.append(obj)
 
+    conflicts += _unsaved_conflicts(conversion, applied, existing, recreate=recreate)
     deleted = {object_key(obj) for obj in before}
     users = [*applied, *(obj for obj in existing if object_key(obj) not in deleted)]
-    in_use = {name for obj in users for name in _used_objects(obj)}
+    in_use = {name for obj in users for name in used_objects(obj)}
     after = [obj for obj in after if (object_key(obj)[0], obj.metadata.name) not in in_use]
     return UpdatePlan(before, after, sorted(orphans), conflicts)
 
@@ -158,9 +161,9 @@ def plan_down(
         return is_own and (not services or obj.metadata.labels.get(SERVICE_LABEL) in labels)
 
     workloads = [obj for obj in objects if template_of(obj) is not None and is_selected(obj)]
-    released = {name for obj in workloads for name in _used_objects(obj)}
+    released = {name for obj in workloads for name in used_objects(obj)}
     in_use = {
-        name for obj in existing if not is_selected(obj) for name in _used_objects(obj, follow_claims=False)
+        name for obj in existing if not is_selected(obj) for name in used_objects(obj, follow_claims=False)
     }
     shared = {
         obj.spec.claimRef.name: links.sharing_claims(obj)
@@ -218,7 +221,7 @@ def _pod_spec(obj: ApiObject) -> core.PodSpec | None:
     return None if pod is None else pod.spec
 
 
-def _used_objects(obj: ApiObject, *, follow_claims: bool = True) -> Iterator[tuple[str, str]]:
+def used_objects(obj: ApiObject, *, follow_claims: bool = True) -> Iterator[tuple[str, str]]:
     """Yields the kind and name of each object that a workload or a pod uses, or the volume of a claim."""
     if isinstance(obj, storage.PersistentVolumeClaim) and follow_claims:
         yield "PersistentVolume", obj.spec.volumeName
@@ -230,6 +233,8 @@ def _used_objects(obj: ApiObject, *, follow_claims: bool = True) -> Iterator[tup
         yield "Secret" if kind == references.SECRET else "ConfigMap", name
     for volume in spec.volumes:
         yield "PersistentVolumeClaim", volume.volumeSource.persistentVolumeClaim.claimName
+    for others in replica_claims_of(obj.metadata).values():
+        yield from (("PersistentVolumeClaim", name) for name in others)
     yield "Secret", details_of(pod).secret
 
 
@@ -279,6 +284,26 @@ def _orphan_conflicts(orphan: ApiObject, new_writes: dict[str, set[_Write]]) -> 
     return sorted(messages)
 
 
+def _unsaved_conflicts(
+    conversion: Conversion, applied: Iterable[ApiObject], existing: Iterable[ApiObject], *, recreate: bool
+) -> list[str]:
+    """Finds the services whose pods would be replaced although they have unsaved volumes."""
+    stored = {object_key(obj): config_hash_of(obj) for obj in existing}
+    replaced = {
+        obj.metadata.labels[SERVICE_LABEL]
+        for obj in applied
+        if template_of(obj) and (recreate or config_hash_of(obj) != stored.get(object_key(obj)))
+    }
+    return [
+        f"the update would erase {path} of the service {name}, which was deployed without a claim for that "
+        f"volume. Save what you need with `orchestra compose cp {name}:{path} FOLDER`. Then run "
+        f"`orchestra compose up -d --renew-anon-volumes {name}`, after which the volume survives updates"
+        for name, service in conversion.services.items()
+        if service.label in replaced
+        for path in service.unsaved_volumes
+    ]
+
+
 def _hands_over_data(old: ApiObject, new: ApiObject, new_writes: dict[str, set[_Write]]) -> bool:
     """Whether a workload gives up data that another service writes to, which must wait for its old pod."""
     label = new.metadata.labels[SERVICE_LABEL]
@@ -305,8 +330,7 @@ def _cannot_update(old: ApiObject, new: ApiObject) -> bool:
         )
     if isinstance(old, batch.Job) and isinstance(new, batch.Job):
         # The hash covers the Job's whole spec, including its number of pods.
-        key = start_order.CONFIG_HASH_LABEL
-        return old.spec.template.metadata.labels.get(key) != new.spec.template.metadata.labels.get(key)
+        return config_hash_of(old) != config_hash_of(new)
     # The selector of a workload has this label. It changes when `my_db` is renamed to `my-db`.
     has_other_label = old.metadata.labels.get(SERVICE_LABEL) != new.metadata.labels.get(SERVICE_LABEL)
     return has_other_label and template_of(old) is not None

@@ -40,6 +40,8 @@ class ConvertedService:
     label: str
     container: str
     image: str
+    # The paths of the anonymous volumes that its deployed pods have without a claim.
+    unsaved_volumes: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -108,12 +108,14 @@ class Target:
     # The data that the caller is about to copy into new claims: the names of volumes, even of external ones,
     # and the identities of folders.
     imported_volumes: Collection[str] = ()
+    # The services that get empty anonymous volumes. The caller has detached their claims in `existing`.
+    renewed_services: Collection[str] = ()
     # None if the project has no files, like a text that is pasted into the dashboard.
     files: Files | None = None
     # By service, the image to run in place of the one in the file: one that was just built, or a digest that
     # was just pulled. A service without an entry keeps its earlier reference while its `image` is unchanged.
     references: Mapping[str, str] = field(default_factory=dict)
-    # By the reference in `ConvertedService.image`.
+    # By the reference in `ConvertedService.image`, or in a deployed container.
     images: Mapping[str, ImageFacts] = field(default_factory=dict)
     cluster_domain: str = DEFAULT_DOMAIN
     # Random text for the names of new Secrets, so that a name reveals nothing about the content. It is not

@@ -22,6 +22,7 @@ from orchestra.objects.kinds import kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.workloads.jobs import REPLACE_INTERRUPTED
+from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS, format_replica_claims
 from orchestra.pb import apps, batch, core
 
 _CONDITIONS: Final = {
@@ -48,7 +49,12 @@ def add_workloads(context: Context, groups: Sequence[Group]) -> dict[str, Conver
             workloads[member.name] = workload
             container = member.container
             services[member.name] = ConvertedService(
-                workload.kind, workload.name, group.label, container.name, container.image
+                workload.kind,
+                workload.name,
+                group.label,
+                container.name,
+                container.image,
+                sorted(member.unsaved_volumes),
             )
     return services
 
@@ -70,6 +76,8 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     # A Job is immutable, so `plans.py` has the old one deleted first.
     metadata = context.metadata(group.name, group.label)
     metadata.annotations[start_order.PROTECTED] = "true"
+    if group.replica_claims:
+        metadata.annotations[REPLICA_CLAIMS] = format_replica_claims(group.replica_claims)
     deploy = group.leader.service.get("deploy", {})
     context.add_user_labels(metadata, deploy.get("labels", {}), group.leader.path("deploy", "labels"))
     workload: batch.Job | apps.Deployment | apps.StatefulSet | apps.DaemonSet
@@ -192,6 +200,8 @@ def _job_spec(group: Group) -> batch.JobSpec:
     group.template.spec.restartPolicy = group.pod_restart.policy
     if group.pod_restart is Restart.ON_FAILURE:
         spec.backoffLimit = _UNLIMITED_RETRIES
+        if any(group.replica_claims.values()):
+            spec.completionMode = "Indexed"
     elif group.replicas > 1:
         # Without indexes, the failure of one replica would stop all others.
         spec.completionMode = "Indexed"

@@ -979,6 +979,13 @@ sections:
       by: "`orchestra compose run`"
       means: The pod runs one command, and is not one of its service's replicas.
       see: reference/compose.md#one-off-containers
+    orchestra.dev/compose-replica-claims:
+      where: annotation of a StatefulSet or a Job
+      by: "`orchestra compose`"
+      means: >-
+        A JSON object. For each claim of an anonymous volume in the pod template, it lists the claims that the
+        second and later replicas mount instead.
+      see: reference/compose.md#volumes
     orchestra.dev/compose-run:
       where: label of a Pod, a Service or a NetworkPolicy; scheduling gate
       by: "`orchestra compose run`"

@@ -201,6 +201,16 @@ async def test_a_pasted_compose_file_is_deployed(site, image, tmp_path):
         async with page.expect_response(re.compile("compose/v1/image")) as reading:
             assert await deploy_project(site, page, "blog") == "hello\n"
         assert (await reading.value).ok
+
+        # The next file inherits neither the name nor the variables.
+        plan = page.get_by_role("region", name="Plan")
+        await go(page, "create/compose")
+        await expect(page.get_by_label("Variables (.env)")).to_have_value("")
+        await button(page, "Edit blog again").click()
+        await expect(plan).to_contain_text("Changes the existing project blog, which has web.")
+        await fill(page, Project_name="blog")
+        await paste(editor(page, "Compose file"), "name: wiki\nservices: {web: {image: my_notes:1}}")
+        await expect(plan).to_contain_text("Creates the new project wiki.")
     await site.run("delete namespace blog --wait=false")
 
 

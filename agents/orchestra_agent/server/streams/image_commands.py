@@ -62,7 +62,11 @@ async def _pull(call: StreamCall, request: pb.PullRequest, images: Images) -> pb
 
     pulling = asyncio.create_task(
         images.ensure(
-            request.image, policy="Always", secrets=request.secrets, holder=holder, progress=progress
+            request.image,
+            policy=request.policy or "Always",
+            secrets=request.secrets,
+            holder=holder,
+            progress=progress,
         )
     )
     try:

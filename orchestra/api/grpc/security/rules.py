@@ -69,6 +69,13 @@ def _named_rule(right: Attributes, field: str) -> AccessRule:
     return lambda request: (right._replace(name=getattr(request, field)),)
 
 
+def _pull_rule(request: Any) -> Sequence[Attributes]:
+    if request.namespace and not request.node:
+        # A pod would get the same image from the node, with the same secrets.
+        return (Attributes("create", "", "pods", request.namespace),)
+    return (Attributes("create", "", "nodes", name=request.node, subresource="images"),)
+
+
 def _review_access_rule(request: Any) -> Sequence[Attributes]:
     right = Attributes("create", "authorization.k8s.io", "subjectaccessreviews")
     # `local` marks a LocalSubjectAccessReview, which is confined to the namespace of the reviewed action.
@@ -136,8 +143,9 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
     | {"ListDestinations": requires_right(Attributes("list", "", "secrets", "kube-system"))},
     "images.v1.Images": {
         method: _named_rule(Attributes(verb, "", "nodes", subresource="images"), "node")
-        for method, verb in (("List", "get"), ("Pull", "create"), ("Remove", "delete"), ("Prune", "delete"))
-    },
+        for method, verb in (("List", "get"), ("Remove", "delete"), ("Prune", "delete"))
+    }
+    | {"Pull": _pull_rule},
     "api.v1.Cluster": {
         "Version": requires_right(Attributes("get", path="/version")),
         "Status": requires_orchestra_right("get", "members"),

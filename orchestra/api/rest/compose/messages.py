@@ -27,15 +27,16 @@ class PlanRequest(NamedTuple):
     # The texts of compose.yaml and of .env.
     compose: str = ""
     env: str = ""
-    # The options -p, -n and --remove-orphans of `orchestra compose up`.
+    # The name of a project whose texts give it none.
     name: str = ""
+    # The options -n and --remove-orphans of `orchestra compose up`.
     namespace: str = ""
     remove_orphans: bool = False
     # Random text for the names of new Secrets. Two plans are equal only if their requests have the same salt.
     # If it is "", the child process chooses one.
     salt: str = ""
     # By reference, the settings of the images that the browser has asked for. None means that an image cannot
-    # be read, for example because the user lacks the permission.
+    # be read, so that its service cannot be deployed.
     images: Mapping[str, ImageSettings | None] = {}
 
 
@@ -92,12 +93,18 @@ class Plan(TypedDict):
     # Both are "" if the project cannot be loaded.
     project: str
     namespace: str
+    # Whether the cluster has this project already, if only its volumes.
+    exists: bool
+    # The services that it has now.
+    deployed_services: list[str]
     notes: list[PlanNote]
     # The services that are deployed, but are not in the file any more.
     orphans: list[str]
     # The references of the project's images that `PlanRequest.images` lacks. Until these have been read, the
     # plan has no claims for their VOLUMEs, except for claims that exist already.
     unread_images: list[str]
+    # Those of them that must not be pulled.
+    unpulled_images: list[str]
     # These objects and their pods must be gone before anything is applied.
     delete_before: list[PlanStep]
     apply: list[PlanStep]

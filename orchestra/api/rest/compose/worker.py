@@ -18,7 +18,7 @@ from typing import Final
 from orchestra.api.rest.compose.messages import ClusterFacts, Plan, PlanNote, PlanRequest, PlanStep, Query
 from orchestra.compose import conversion, requests
 from orchestra.compose.conversion import Level
-from orchestra.compose.conversion.context import object_key
+from orchestra.compose.conversion.context import Context, object_key
 from orchestra.compose.conversion.data.pinning import pin_images
 from orchestra.compose.conversion.stopping import STOPPED, resume_patch
 from orchestra.compose.loading import PASTED_TEXT_LIMITS, MemoryReader, load_project
@@ -45,13 +45,7 @@ def load(request: PlanRequest) -> Project | Plan:
         name: text.encode(errors="surrogatepass") for name, text in texts.items() if text or name == _FILE
     }
     try:
-        project = load_project(
-            [_FILE],
-            reader=MemoryReader(files, f"/{_FOLDER}"),
-            environment={},
-            name=request.name or None,
-            limits=PASTED_TEXT_LIMITS,
-        )
+        project = _load_with_fallback_name(files, request.name)
     except ComposeError as error:
         return _plan_without_steps(
             [*_notes(Level.ERROR, error.problems), *_notes(Level.WARNING, error.warnings)]
@@ -68,6 +62,23 @@ def load(request: PlanRequest) -> Project | Plan:
             _notes(Level.ERROR, [project.problem(("services",), f"no service would run{advice}")])
         )
     return project
+
+
+def _load_with_fallback_name(files: Mapping[str, bytes], fallback: str) -> Project:
+    """Loads the project under the name that its own texts give it, if any. Raises: ComposeError."""
+
+    def load_as(name: str | None) -> Project:
+        reader = MemoryReader(files, f"/{_FOLDER}")
+        return load_project([_FILE], reader=reader, environment={}, name=name, limits=PASTED_TEXT_LIMITS)
+
+    try:
+        project = load_as(None)
+    except ComposeError:
+        # The file's `name` may be a variable that is not set.
+        if not fallback:
+            raise
+        return load_as(fallback)
+    return load_as(fallback) if fallback and project.name == _FOLDER else project
 
 
 def query_for(project: Project, request: PlanRequest) -> Query:
@@ -107,11 +118,20 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     if request.images:
         converted = conversion.convert(project, _with_pinned_images(project, request, target, references))
     notes = _notes(Level.WARNING, project.warnings)
+    if request.name not in ("", project.name):
+        message = f"the file names its project {project.name}, so the name {request.name} is not used"
+        notes += _notes(Level.WARNING, [project.problem(("name",), message)])
     for note in converted.notes:
         notes += _notes(note.level, [note.problem])
     result = _plan_without_steps(notes)
     result["project"] = project.name
     result["namespace"] = converted.namespace
+    own = Context(project, target).own_existing()
+    templates = filter(None, map(template_of, own))
+    result["exists"] = bool(own)
+    result["deployed_services"] = sorted(
+        {origin.service for each in templates for origin in conversion.containers_of(each).values()}
+    )
     if converted.has_errors:
         return result
     # As with `orchestra compose up`, a service that has exited runs again.
@@ -130,7 +150,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     result["apply"] = [_application(obj, remaining.get(object_key(obj))) for obj in converted.objects]
     _add_starts(result["apply"], converted.objects, existing)
     result["delete_after"] = [_deletion(obj) for obj in update.delete_after]
-    _report_unknown_images(result, project, converted, request, existing, references)
+    _report_unknown_images(result, project, converted, request, references)
     return result
 
 
@@ -155,11 +175,9 @@ def _report_unknown_images(
     project: Project,
     converted: conversion.Conversion,
     request: PlanRequest,
-    existing: Iterable[ApiObject],
     references: Mapping[str, str],
 ) -> None:
-    """Lists the images that the browser has yet to read, and adds a note for each that cannot be read."""
-    stored_labels = {obj.metadata.labels.get(conversion.SERVICE_LABEL) for obj in existing}
+    """Lists the images that the browser has yet to read, and refuses those that it cannot read."""
     unchanged = [
         obj
         for obj, step in zip(converted.objects, result["apply"], strict=True)
@@ -170,28 +188,27 @@ def _report_unknown_images(
         reference = references[name]
         if request.images.get(reference) is not None:
             continue
-        # Reading an image may pull it.
-        may_pull = project.model["services"][name].get("pull_policy") != "never"
-        if reference not in request.images and may_pull:
+        if reference not in request.images:
             if reference not in result["unread_images"]:
                 result["unread_images"].append(reference)
+            if project.model["services"][name].get("pull_policy") == "never":
+                result["unpulled_images"].append(reference)
         elif service.label not in unchanged_labels:
-            occasion = "This update deletes" if service.label in stored_labels else "Each update will delete"
-            message = (
-                "cannot be checked for VOLUME instructions, which takes an administrator's permissions and a "
-                f"pull policy other than `never`. {occasion} the files that the container writes outside of "
-                "its `volumes`. If it keeps data, as a database does, mount a named volume at that path"
-            )
-            result["notes"] += _notes(Level.WARNING, [project.problem(("services", name, "image"), message)])
+            message = "cannot be checked for VOLUME instructions, so an update might erase the service's data"
+            result["notes"] += _notes(Level.ERROR, [project.problem(("services", name, "image"), message)])
+            result.update({"delete_before": [], "apply": [], "delete_after": []})
 
 
 def _plan_without_steps(notes: list[PlanNote]) -> Plan:
     return Plan(
         project="",
         namespace="",
+        exists=False,
+        deployed_services=[],
         notes=notes,
         orphans=[],
         unread_images=[],
+        unpulled_images=[],
         delete_before=[],
         apply=[],
         delete_after=[],

@@ -11,10 +11,11 @@ from orchestra.cli.compose.projects import Workload, is_stopped
 from orchestra.compose import requests
 from orchestra.compose.conversion import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.compose.conversion.context import object_key
+from orchestra.compose.conversion.labels import config_hash_of
 from orchestra.compose.conversion.stopping import resume_patch
 from orchestra.compose.requests import Patch
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
+from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
 from orchestra.pb import apps, batch
 
 
@@ -101,8 +102,7 @@ def _may_continue(old: Workload, new: Workload, policy: StartPolicy) -> bool:
 
 
 def _is_same(old: Workload, new: Workload) -> bool:
-    old_hash, new_hash = (each.spec.template.metadata.labels.get(CONFIG_HASH_LABEL) for each in (old, new))
-    return object_key(old) == object_key(new) and old_hash == new_hash
+    return object_key(old) == object_key(new) and config_hash_of(old) == config_hash_of(new)
 
 
 def _scale_patches(old: Workload, new: Workload, *, starts: bool) -> list[Patch]:
@@ -111,7 +111,9 @@ def _scale_patches(old: Workload, new: Workload, *, starts: bool) -> list[Patch]
         return [Patch(old, resume_patch(old, keeps_replicas=False))] if starts else []
     scalable = (apps.Deployment, apps.StatefulSet)
     if isinstance(old, scalable) and isinstance(new, scalable) and old.spec.replicas != new.spec.replicas:
-        return [Patch(old, {"spec": {"replicas": new.spec.replicas}})]
+        claims = new.metadata.annotations.get(REPLICA_CLAIMS) if isinstance(old, apps.StatefulSet) else None
+        first = requests.annotation_patch(old, {REPLICA_CLAIMS: claims}) if claims else []
+        return [*first, Patch(old, {"spec": {"replicas": new.spec.replicas}})]
     return []
 
 

@@ -13,6 +13,7 @@ from orchestra.compose.conversion.binds import source_name
 from orchestra.compose.conversion.data.sharing import LINK_PREFIX
 from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.placement import takes_new_pods
+from orchestra.compose.conversion.plans import used_objects
 from orchestra.compose.project import Project
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
@@ -130,13 +131,10 @@ def _node_for(claim: storage.PersistentVolumeClaim, target: Target, conversion: 
     selected = claim.metadata.annotations.get(volumes.SELECTED_NODE)
     if selected:
         return selected
-    specs = [obj.spec.template.spec for obj in conversion.objects if isinstance(obj, Workload)]
     users = [
-        spec
-        for spec in specs
-        if any(
-            each.volumeSource.persistentVolumeClaim.claimName == claim.metadata.name for each in spec.volumes
-        )
+        obj.spec.template.spec
+        for obj in conversion.objects
+        if isinstance(obj, Workload) and ("PersistentVolumeClaim", claim.metadata.name) in used_objects(obj)
     ]
     fit = [
         node

@@ -3,7 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from orchestra.compose.conversion.data.volume_names import IDENTITY, has_volume_name
+from orchestra.compose.conversion.data.anonymous import anonymous_volume_of
+from orchestra.compose.conversion.data.volume_names import has_volume_name
 from orchestra.compose.project import KeyPath, Project
 from orchestra.pb import storage
 
@@ -36,12 +37,15 @@ class DockerContainer(NamedTuple):
     folder: str = ""
     service: str = ""
     is_one_off: bool = False
+    # The number of the replica.
+    number: int = 1
 
     @classmethod
     def from_json(cls, listed: Mapping[str, Any]) -> "DockerContainer":
         labels = listed.get("Labels") or {}
         # A link gives a container a further name, /OTHER/ALIAS.
         name = min(listed.get("Names") or [listed["Id"][:12]], key=lambda each: each.count("/"))
+        number = labels.get(f"{_LABEL}container-number", "")
         return cls(
             listed["Id"],
             name.lstrip("/"),
@@ -56,6 +60,7 @@ class DockerContainer(NamedTuple):
             labels.get(f"{_LABEL}project.working_dir", ""),
             labels.get(f"{_LABEL}service", ""),
             labels.get(f"{_LABEL}oneoff") == "True",
+            int(number) if number.isdecimal() else 1,
         )
 
 
@@ -85,8 +90,10 @@ def volume_for(
     for key, volume in project.model.get("volumes", {}).items():
         if has_volume_name(claim, volume.get("name", key)):
             return volume.get("name", key), ("volumes", key)
-    kind, _, rest = claim.metadata.annotations.get(IDENTITY, "").partition(":")
-    service, _, target = rest.partition(":")
-    own = service_containers(containers, project.name, service) if kind == "anonymous" else []
-    names = (mount.volume for each in own for mount in each.mounts if mount.target.rstrip("/") == target)
-    return next(names, ""), ("services", service)
+    anonymous = anonymous_volume_of(claim)
+    if anonymous is None:
+        return "", ("volumes",)
+    own = service_containers(containers, project.name, anonymous.service)
+    mounts = (mount for each in own if each.number == anonymous.number for mount in each.mounts)
+    names = (mount.volume for mount in mounts if mount.target.rstrip("/") == anonymous.target)
+    return next(names, ""), ("services", anonymous.service)

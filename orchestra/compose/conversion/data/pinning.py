@@ -9,12 +9,9 @@ from dataclasses import replace
 from orchestra.compose.conversion.builds import image_name
 from orchestra.compose.conversion.context import Context, object_key
 from orchestra.compose.conversion.converter import convert
-from orchestra.compose.conversion.labels import containers_of
+from orchestra.compose.conversion.labels import config_hash_of, containers_of
 from orchestra.compose.conversion.target import Target
 from orchestra.compose.project import Project
-from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import ApiObject
-from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
 from orchestra.pb import core
 
 
@@ -43,11 +40,11 @@ def pin_images(
     if not tags:
         return target
     trial = convert(project, target, validates=False)
-    stored = {object_key(obj): _config_hash(obj) for obj in context.own_existing()}
+    stored = {object_key(obj): config_hash_of(obj) for obj in context.own_existing()}
     changed = {
         (object_key(obj)[0], obj.metadata.name)
         for obj in trial.objects
-        if _config_hash(obj) != stored.get(object_key(obj))
+        if config_hash_of(obj) != stored.get(object_key(obj))
     }
     late = {
         name: pinned[name]
@@ -79,8 +76,3 @@ def _runs_by_tag(context: Context, service: str, digest: str) -> bool:
             names = [name for name, origin in containers_of(pod).items() if origin.service == service]
             running |= {image_ids.get(name, "").partition("@")[2] for name in names}
     return bool(running) and running <= {digest, ""}
-
-
-def _config_hash(obj: ApiObject) -> str:
-    template = template_of(obj)
-    return "" if template is None else template.metadata.labels.get(CONFIG_HASH_LABEL, "")

@@ -136,11 +136,29 @@ def test_an_image_that_has_been_read_gets_a_claim_for_its_volume():
     assert (set(verbs(later["apply"]).values()), later["notes"]) == ({"unchanged"}, [])
 
 
-def test_an_update_warns_of_an_image_that_cannot_be_read():
+def test_an_update_is_refused_if_an_image_cannot_be_read():
     text = WITHOUT_VOLUMES.replace(":17", ":18")
-    (note,) = plan_of(text, plan_of(WITHOUT_VOLUMES), images={"postgres:18": None})["notes"]
-    assert note["level"] == "warning"
-    assert "This update deletes the files" in note["message"]
+    plan = plan_of(text, plan_of(WITHOUT_VOLUMES), images={"postgres:18": None})
+    assert "cannot be checked for VOLUME" in errors(plan)[0]["message"]
+    assert plan["apply"] == plan["delete_before"] == []
+
+
+def test_an_image_that_must_not_be_pulled_is_read_too():
+    plan = plan_of("services: {db: {image: db, pull_policy: never}, web: {image: web}}")
+    assert (plan["unread_images"], plan["unpulled_images"]) == (["db", "web"], ["db"])
+
+
+def test_the_files_own_name_wins_and_the_plan_says_which_project_it_changes():
+    def subject(plan):
+        return plan["project"], plan["exists"], plan["deployed_services"]
+
+    shop = plan_of(DATABASE)
+    assert subject(shop) == ("shop", False, [])
+    assert subject(plan_of(DATABASE, shop)) == ("shop", True, ["db"])
+    blog = plan_of(f"name: blog{DATABASE}", name="shop")
+    assert subject(blog) == ("blog", False, [])
+    assert "the name shop is not used" in blog["notes"][0]["message"]
+    assert plan_of("name: ${UNSET}" + DATABASE)["project"] == "shop"
 
 
 def test_concurrent_requests_are_limited_for_each_user_and_in_all():

@@ -262,10 +262,6 @@ def test_the_volume_of_an_image_keeps_its_claim_while_the_image_is_unknown() -> 
     first = run(text, images=facts)
     assert first.mounts("app") == {"/var/lib/db": "claim app-var-lib-db"}
     assert run(text, after=first).workload("app") == first.workload("app")
-    unknown = run(text)
-    learned = run(text, after=unknown, images=facts)
-    assert learned.workload("app") == unknown.workload("app")
-    assert "the data in its VOLUME /var/lib/db is lost" in learned.notes("warning")
 
 
 def test_volumes_from_shares_anonymous_volumes() -> None:

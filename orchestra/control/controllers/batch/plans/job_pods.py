@@ -15,6 +15,7 @@ from orchestra.objects.pods.fencing import LEASE_LOST, is_fenced
 from orchestra.objects.pods.network import POD_NETWORK_LOST
 from orchestra.objects.pods.readiness import UNSEEN_EXIT_REASONS
 from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.replica_claims import use_own_claims
 from orchestra.pb import batch, core
 
 # This annotation marks a pod that its own Job deletes although the pod has not failed, for example because
@@ -186,6 +187,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     metadata.generateName = f"{job.metadata.name[:prefix_length_max]}-{index}-"
     metadata.labels[jobs.INDEX] = metadata.annotations[jobs.INDEX] = str(index)
     pod.spec.hostname = f"{job.metadata.name}-{index}"
+    use_own_claims(pod.spec, job.metadata, index)
     variable = core.EnvVar(name=_INDEX_VARIABLE)
     variable.valueFrom.fieldRef.fieldPath = f"metadata.labels['{jobs.INDEX}']"
     for container in (*pod.spec.containers, *pod.spec.initContainers):

@@ -33,6 +33,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
 )
 from orchestra.objects import intstr
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL, template_in
+from orchestra.objects.workloads.replica_claims import use_own_claims
 from orchestra.objects.workloads.stateful_sets import (
     POD_INDEX_LABEL,
     POD_NAME_LABEL,
@@ -229,6 +230,7 @@ def new_pod(observed: StatefulSetObserved, ordinal: int) -> core.Pod:
         {POD_NAME_LABEL: name, POD_INDEX_LABEL: str(ordinal), REVISION_LABEL: revision.metadata.name}
     )
     add_claims(pod.spec, owner.spec.volumeClaimTemplates, name)
+    use_own_claims(pod.spec, owner.metadata, ordinal)
     return pod
 
 

@@ -20,6 +20,7 @@ files:
         - shared:/shared
       borrower: {image: probe, init: true, command: sleep 1d, volumes_from: ['owner:ro']}
       of-image: {image: settings, init: true, user: root, entrypoint: sleep 1d, environment: [VERSION], stop_signal: SIGTERM}
+      replicas: {image: settings, init: true, user: root, entrypoint: sleep 1d, environment: [VERSION], stop_signal: SIGTERM, restart: always, scale: 2}
     volumes:
       named: {labels: {a: b}}
       bare: {driver: local}
@@ -45,6 +46,10 @@ steps:
   volumes_from: compose exec -T borrower probe /srv/seeded /anonymous /data /memory | grep -E '^(entries of|can write) /(srv|anonymous|data|memory)'
   another project: cd neighbor; compose run --rm -T reader
   update: VERSION=2 compose up -d owner of-image; . marks.sh
+  replicas: |
+    for i in 1 2; do compose exec -T --index $i replicas sh -c "echo $i >/srv/seeded/mark"; done
+    VERSION=2 compose up -d --scale replicas=3 replicas
+    for i in 1 2 3; do echo "replica $i: $(compose exec -T --index $i replicas cat /srv/seeded/mark)"; done
   renew: VERSION=2 compose up -d -V --force-recreate owner of-image; . marks.sh
   down: |
     inside owner 'echo again >/anonymous/mark'

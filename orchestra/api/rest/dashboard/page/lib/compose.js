@@ -13,7 +13,7 @@ import { findKind, groupOf, pathOf } from "./kinds.js";
  * @property {string} name
  * @property {string} namespace
  * @property {boolean} remove_orphans
- * @property {Record<string, Json>} images by reference, the images' settings, or null if they cannot be read
+ * @property {Record<string, Json>} images by reference, the images' settings
  */
 /** @typedef {{ level: "error" | "warning" | "info", file: string, line: number, message: string, field?: string }} Note */
 /**
@@ -28,9 +28,12 @@ import { findKind, groupOf, pathOf } from "./kinds.js";
  * @typedef {object} Plan
  * @property {string} project
  * @property {string} namespace
+ * @property {boolean} exists
+ * @property {string[]} deployed_services
  * @property {Note[]} notes
  * @property {string[]} orphans
  * @property {string[]} unread_images
+ * @property {string[]} unpulled_images
  * @property {PlanStep[]} delete_before
  * @property {PlanStep[]} apply
  * @property {PlanStep[]} delete_after
@@ -82,11 +85,9 @@ export async function confirmPlan(request, shown, report) {
   if (!shown.unread_images.length) return current;
   for (const image of shown.unread_images) {
     report(`Pulling ${image}…`);
-    const query = { image, namespace: shown.namespace };
-    request.images[image] = await call("compose/v1/image", { method: "POST", query }).catch((error) => {
-      if (!hasCode(error, 403)) throw error;
-      return null;
-    });
+    const pull = shown.unpulled_images.includes(image) && "never";
+    const query = { image, namespace: shown.namespace, pull };
+    request.images[image] = await call("compose/v1/image", { method: "POST", query });
   }
   report("Checking…");
   const plan = await fetchPlan(request);

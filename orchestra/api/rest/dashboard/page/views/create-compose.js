@@ -14,7 +14,7 @@ import { CodeEditor } from "../parts/code-editor.js";
 import { textField, VERBATIM } from "../parts/field.js";
 import { plainTable } from "../parts/table-frame.js";
 
-const { button, details, div, h2, li, p, section, span, summary, textarea, ul } = tags;
+const { button, details, div, h2, li, p, section, span, strong, summary, textarea, ul } = tags;
 
 /** @typedef {import("../lib/compose.js").Plan} Plan */
 /** @typedef {import("../lib/compose.js").Note} Note */
@@ -26,8 +26,14 @@ const PLACEHOLDER = "# Paste compose.yaml here.\nservices:\n  web:\n    image: n
 /** @type {Record<Note["level"], State>} The most important level comes first. */
 const LOOKS = { error: "BAD", warning: "BUSY", info: "IDLE" };
 
-/** What was last deployed. It stays in the tab until the session ends, so that it can be corrected. */
-let deployed = { compose: "", settings: JSON.stringify({ env: "", name: "", namespace: "" }) };
+const NO_SETTINGS = JSON.stringify({ env: "", name: "", namespace: "" });
+
+/**
+ * What was last deployed, so that it can be corrected. It returns only on request, because another file must
+ * not inherit its name and its variables.
+ * @type {{ project: string, text: string, settings: string } | undefined}
+ */
+let lastDeployed;
 
 /**
  * @param {Note[]} notes
@@ -82,9 +88,17 @@ function verdict({ notes, project, namespace }) {
     : badge("WELL", `Ready to deploy${where}`);
 }
 
+/** @param {Plan} plan */
+function subject({ project, namespace, exists, deployed_services: services }) {
+  const name = project === namespace ? project : `${project} in the namespace ${namespace}`;
+  if (!exists) return `Creates the new project ${name}.`;
+  const contents = services.length ? `which has ${services.join(", ")}` : "whose data was kept";
+  return `Changes the existing project ${name}, ${contents}.`;
+}
+
 export function ComposeTab() {
-  const [{ text }, setText] = useDraft("compose", deployed.compose);
-  const [{ text: settingsText }, setSettingsText] = useDraft("compose-settings", deployed.settings);
+  const [{ text }, setText] = useDraft("compose", "");
+  const [{ text: settingsText }, setSettingsText] = useDraft("compose-settings", NO_SETTINGS);
   /** @type {{ env: string, name: string, namespace: string }} */
   const settings = JSON.parse(settingsText);
   /** @param {Partial<typeof settings>} fields */
@@ -125,7 +139,7 @@ export function ComposeTab() {
     const report = (/** @type {string} */ progress) => setAttempt(({ round }) => ({ round, progress }));
     try {
       await carryOut(await confirmPlan({ ...request, images }, shown, report), report);
-      deployed = { compose: text, settings: settingsText };
+      lastDeployed = { project: shown.project, text, settings: settingsText };
       setText();
       setSettingsText();
       if (route.value.parts[1] === "compose") location.assign(href([], { namespace: shown.namespace }));
@@ -134,6 +148,7 @@ export function ComposeTab() {
     }
   };
 
+  const last = lastDeployed;
   const notes = plan?.notes ?? [];
   const marks = notes.filter(({ file, line, level }) => file === FILE && line && level !== "info");
   const ready = current.value?.apply.length && !attempt.progress ? current.value : undefined;
@@ -151,7 +166,7 @@ export function ComposeTab() {
           title: "Project name",
           value: settings.name,
           placeholder: plan?.project,
-          hint: "Use the name of a deployed project to update it.",
+          hint: "For a file without a top-level name.",
           problem: notes.some((note) => note.field === "name") ? "Enter a name." : undefined,
           onChange: (name) => change({ name }),
         }),
@@ -206,9 +221,16 @@ export function ComposeTab() {
           { class: "empty" },
           "Paste a Compose file to see the objects that it would create, update and delete.",
         ),
+      isEmpty &&
+        last &&
+        action(`Edit ${last.project} again`, () => {
+          setText(last.text);
+          setSettingsText(last.settings);
+        }),
       plan &&
         div(
           { class: "blocks", "aria-busy": !current.value },
+          plan.project && p(null, strong(null, subject(plan))),
           noteList(notes, (line) => setSelected({ line })),
           plan.orphans.length > 0 &&
             checkbox(
