@@ -119,9 +119,10 @@ class _Provider:
         # The conversion compares the VOLUMEs of the old and the new version.
         for service in services:
             deployed = planned.deployed_container(service)
-            old = deployed[0].image if deployed else ""
-            if old and old not in self._facts and (image := await self._nodes.find(service, old)):
-                self._remember(old, image)
+            if deployed is not None and deployed[0].image not in self._facts:
+                old = await self._nodes.find(service, deployed[0].image)
+                if old is not None:
+                    self._remember(deployed[0].image, old)
         # An update of some services keeps the record, from which the next one would take the older image.
         await self._nodes.record_digests(self._newer_digests)
         if not self._policy.is_dry_run:

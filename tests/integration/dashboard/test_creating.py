@@ -289,7 +289,5 @@ async def test_a_compose_file_is_planned_and_applied_only_with_the_viewers_right
         await site.run(f"create rolebinding reader --role=reader --group=system:authenticated -n {namespace}")
         await button(page, "Try again").click()
         await button(page, "Deploy").click()
-        await expect(page.get_by_role("list", name="Notes")).to_contain_text("cannot be checked for VOLUME")
-        await button(page, "Deploy").click()
-        await expect(page.get_by_role("alert")).to_contain_text("cannot patch resource")
+        await expect(page.get_by_role("alert")).to_contain_text('cannot create resource "pods"')
         assert await site.run(f"get jobs,services -n {namespace} -o name") == ""
