@@ -226,6 +226,9 @@ class ContainerSpec:
     tty: bool = False
     # The most seconds for which the container's output and its exit await the first `subscribe`.
     hold_s: float = 0.0
+    # Rotation spares the files that a follower has yet to read, and all files in these first seconds. With a
+    # negative value it spares none.
+    log_surplus_s: float = 0.0
     # A running container whose PID namespace this container joins (`orchestra debug --target`), or "".
     target: str = ""
     # None leaves the container with the agent's own user and privileges.

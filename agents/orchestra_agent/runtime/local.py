@@ -306,6 +306,7 @@ class LocalRuntime:
                 stdin=spec.stdin,
                 tty=spec.tty,
                 hold_s=spec.hold_s,
+                log_surplus_s=spec.log_surplus_s,
                 mounts=[self._mount_row(mount) for mount in spec.mounts],
                 agent=self._agent_proc,
                 beside=spec.target,

@@ -8,9 +8,10 @@ were printed already are recognized.
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Mapping
+from functools import partial
 from typing import Final, NamedTuple
 
-from orchestra.aio.waiting import first_of
+from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.errors import ApiError, BadRequest, NotFound
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.compose.control.watching import has_old_agent, key_of
@@ -52,18 +53,36 @@ class LogPrinter:
         self._has_color = wants_color and not options.no_color
         self._width = max((len(f"{name}-1") for name in services), default=0)
         self._colors: dict[str, int] = {}
+        self._writing = asyncio.Lock()
+        self._write_count = 0
 
-    def print_lines(self, title: str, lines: list[tuple[bytes, bytes]]) -> None:
+    async def print_lines(self, title: str, lines: list[tuple[bytes, bytes]]) -> None:
         """Prints the lines of a container. Each is a timestamp and a text."""
         options = self._session.options
         self._width = max(self._width, len(title))
         prefix = b"" if options.no_log_prefix else self._colored(title, f"{title:<{self._width}}  | ")
         texts = (stamp + b" " + text if options.timestamps else text for stamp, text in lines)
-        self._sink.write(b"".join(prefix + text + b"\n" for text in texts))
+        await self._write(b"".join(prefix + text + b"\n" for text in texts))
 
-    def print_exit(self, container: ServiceContainer, title: str, code: int) -> None:
+    async def print_exit(self, container: ServiceContainer, title: str, code: int) -> None:
         again = " (restarting)" if container.state in ("restarting", "running") else ""
-        self._sink.write(self._colored(title, f"{title} exited with code {code}{again}") + b"\n")
+        await self._write(self._colored(title, f"{title} exited with code {code}{again}") + b"\n")
+
+    async def _write(self, data: bytes) -> None:
+        async with self._writing:
+            if self._sink.may_block:
+                # While the reader pauses, the logs of new containers must still be opened.
+                await in_daemon_thread(partial(self._sink.write, data))
+            else:
+                self._sink.write(data)
+            self._write_count += 1
+
+    async def wait_until_quiet(self, seconds: float) -> None:
+        """Returns once nothing has been printed, or waited to be, for this long."""
+        count = -1
+        while count != self._write_count or self._writing.locked():
+            count = self._write_count
+            await asyncio.sleep(seconds)
 
     def warn(self, title: str, error: ApiError) -> None:
         self._session.warn(f"warning: cannot read the log of {title}: {error.message}")
@@ -83,8 +102,9 @@ class ContainerLog:
         self._container = container
         self._printer = printer
         self._range = log_range
-        # The timestamp of the last line that was printed.
+        # The timestamp of the last line that was printed, and how many printed lines have it.
         self._last_stamp = b""
+        self._last_stamp_count = 0
 
     async def print_previous_run(self) -> None:
         """Prints the run before the last restart, if the node still has its log."""
@@ -104,17 +124,24 @@ class ContainerLog:
         """Prints the log of the container's newest run. Raises: ApiError."""
         until_ns = self._range.until_ns
         printed_until_ns = _parse_stamp(self._last_stamp)
+        repeated = self._last_stamp_count
         async with contextlib.aclosing(self._batches(follow, previous, all_runs)) as batches:
             async for batch in batches:
                 lines = batch
                 if printed_until_ns:
-                    lines = [line for line in lines if _parse_stamp(line[0]) > printed_until_ns]
+                    lines = [line for line in lines if _parse_stamp(line[0]) >= printed_until_ns]
+                    skipped = sum(stamp == self._last_stamp for stamp, _ in lines[:repeated])
+                    repeated -= skipped
+                    lines = lines[skipped:]
                 if until_ns is not None:
                     lines = [line for line in lines if _parse_stamp(line[0]) < until_ns]
                 if lines:
                     printed_until_ns = 0
-                    self._last_stamp = lines[-1][0]
-                    self._printer.print_lines(self._container.title, lines)
+                    if self._last_stamp != lines[-1][0]:
+                        self._last_stamp = lines[-1][0]
+                        self._last_stamp_count = 0
+                    self._last_stamp_count += sum(stamp == self._last_stamp for stamp, _ in lines)
+                    await self._printer.print_lines(self._container.title, lines)
         # The limit applies to the past. Later runs are printed whole.
         if follow:
             self._range = self._range._replace(tail=None)
@@ -305,7 +332,7 @@ class LogFollower:
             has_missed_run = container.exit_count > ended + 1
             if container.exit_count > ended and container.last_exit is not None:
                 if log is not None:
-                    self._printer.print_exit(container, first.title, container.last_exit.exitCode)
+                    await self._printer.print_exit(container, first.title, container.last_exit.exitCode)
                 self._on_exit(container, container.last_exit.exitCode)
             if container.state == "exited":
                 if log is not None and has_missed_run:

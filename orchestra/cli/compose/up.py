@@ -54,7 +54,7 @@ _OUTCOME_WORDS: Final = {
 }
 # The exit code for a container that was stopped without its code being seen: that of SIGTERM.
 _STOPPED_EXIT_CODE: Final = 143
-# How long the last lines of stopped containers are waited for.
+# After this long without output, the last lines of stopped containers are no longer waited for.
 _LAST_LINES_SECONDS: Final = 2.0
 
 
@@ -227,6 +227,7 @@ class _AttachedRun:
             for name in shown
             if name not in options.no_attach and (options.attach or defined[name].get("attach", True))
         }
+        self._printer = LogPrinter(session, self._shown)
         # Their success is a step of the start, and no reason to stop the others.
         self._awaited_to_complete = {
             name
@@ -247,7 +248,7 @@ class _AttachedRun:
         follower = LogFollower(
             deployed,
             self._services,
-            LogPrinter(self._session, self._shown),
+            self._printer,
             # Of a container that runs already, only new lines are shown.
             LogRange(tail=0),
             await deployed.pods(),
@@ -302,4 +303,4 @@ class _AttachedRun:
         await stop_services(
             self._update.deployed, self._services, self._progress, grace_seconds_of(self._session)
         )
-        await asyncio.wait([logs], timeout=_LAST_LINES_SECONDS)
+        await first_of(asyncio.wait([logs]), self._printer.wait_until_quiet(_LAST_LINES_SECONDS))

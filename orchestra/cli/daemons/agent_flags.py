@@ -164,7 +164,8 @@ FLAGS = (
     ),
     Flag(
         "container-log-max-files",
-        "The maximum number of log files for each run of a container.",
+        "The number of log files for each run of a container. While a client that follows the log has yet to "
+        "read older ones, and the disk has room, up to 100 are kept.",
         type="int",
         default=5,
     ),

@@ -1,13 +1,15 @@
 """Reads a container's log across its rotated files, and optionally follows it as it grows.
 
 The parameter `path` names the file that is being written, which rotation renames and replaces. Only one chunk
-of records is in memory at a time, so a slow client slows down the reading.
+of records is in memory at a time, so a slow client slows down the reading. A follower locks its files, so
+that rotation keeps the later ones for it (see `RotatingLogFile`).
 """
 
 import asyncio
+import fcntl
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +26,7 @@ from orchestra_agent.pods.logs.watch import LogWatch
 # The limits of a termination message that is taken from a log. Source: Kubernetes, FallbackToLogsOnError.
 _MESSAGE_LINES_MAX = 80
 _MESSAGE_BYTES_MAX = 2048
+_GAP_NOTICE = b" stderr F [lines are missing here: the log was rotated before they were read]\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +75,9 @@ class _Reader:
         if not self._files:
             raise LogFailure("the log has been removed from the node")
         self._follows = query.follow
+        self._lock(self._files)
+        # The file before which rotation has deleted unread ones, until a record has said so.
+        self._after_gap: int | None = None
         # The end of the newest file's last complete record. A read without `follow` stops there, so that it
         # ends even if the container prints faster than the client reads.
         self._end_offset = end_of_records(self._files[-1])
@@ -107,6 +113,16 @@ class _Reader:
             # A file that is shorter than the offset was truncated meanwhile, so everything in it is new.
             offset = at.offset if at.offset <= os.fstat(self._files[0]).st_size else 0
             os.lseek(self._files[0], offset, os.SEEK_SET)
+        elif len(self._files) > 1:
+            self._after_gap = self._files[0]
+
+    def _lock(self, files: list[int]) -> None:
+        if not self._follows:
+            return
+        for fd in files:
+            # The file is about to be deleted, or its file system has no locks. A gap is noticed either way.
+            with suppress(OSError):
+                fcntl.flock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
     def position(self) -> LogPosition:
         """Returns the position after the last record that was read."""
@@ -117,6 +133,9 @@ class _Reader:
         """Reads a chunk, and returns the records that it completes (b"" if none). Returns None at the end."""
         while True:
             self._restart_if_truncated()
+            if self._after_gap == self._files[0]:
+                self._after_gap = None
+                return os.pread(self._files[0], TIMESTAMP_BYTES, 0) + _GAP_NOTICE
             chunk = os.read(self._files[0], self._read_size())
             if chunk:
                 end = chunk.rfind(b"\n") + 1
@@ -151,6 +170,10 @@ class _Reader:
     def _open_newer(self) -> bool:
         """Opens the files that rotation has created since the current one. Returns whether there are any."""
         newer = open_files(self._path, newer_than=os.fstat(self._files[0]))
+        self._lock(newer)
+        # With only one newer file, another program has removed the log.
+        if len(newer) > 1 and not os.fstat(self._files[0]).st_nlink:
+            self._after_gap = newer[0]
         self._files += newer
         return bool(newer)
 

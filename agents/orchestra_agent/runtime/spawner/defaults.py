@@ -22,6 +22,7 @@ _START: requests.StartOptions = {
     "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
     "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
     "security": None, "docker": None, "huge_pages": (), "edits": None, "hold_s": 0.0, "view": None,
+    "log_surplus_s": -1.0,
 }  # fmt: skip
 _EXECUTE: requests.ExecuteOptions = {"streams": None, "overrides": None, "detached": False}
 _STATS: requests.StatsOptions = {"pod": "", "pods_only": False}

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.pods.logs.reader import LogQuery, read_log
+from orchestra_agent.runtime.spawner.containers.log_capture import FILES_WITH_SURPLUS_MAX, RotatingLogFile
 from tests.unit.agents.pods.logs.test_reader import lines, record
 
 
@@ -66,3 +67,45 @@ async def test_follow_continues_after_the_file_is_truncated(tmp_path: Path, afte
     assert await waiting == lines(*range(2, 2 + after)).encode()
     over = True
     assert [piece async for piece in said] == []
+
+
+def write_one_record_per_file(log: RotatingLogFile, numbers: range) -> None:
+    for number in numbers:
+        log.write(record(0, f"line {number}").encode())
+
+
+async def test_rotation_keeps_what_a_slow_follower_has_yet_to_read(tmp_path: Path) -> None:
+    path = tmp_path / "1.log"
+    log = RotatingLogFile(str(path), 60, 3, surplus_s=0)
+    write_one_record_per_file(log, range(1))
+    said = read_log(path, LogQuery(follow=True), lambda: True)
+    assert await anext(said) == b"line 0\n"
+    write_one_record_per_file(log, range(1, 50))
+    log.close()
+    assert b"".join([piece async for piece in said]) == lines(*range(1, 50)).encode()
+    log.drop_surplus()
+    assert (len(list(tmp_path.iterdir())), log.has_surplus) == (3, False)
+
+
+async def test_rotation_keeps_the_first_lines_for_a_follower_that_is_expected(tmp_path: Path) -> None:
+    path = tmp_path / "1.log"
+    log = RotatingLogFile(str(path), 60, 3, surplus_s=3600)
+    write_one_record_per_file(log, range(50))
+    log.close()
+    said = read_log(path, LogQuery(follow=True), lambda: True)
+    assert b"".join([piece async for piece in said]) == lines(*range(50)).encode()
+
+
+async def test_a_stalled_follower_does_not_fill_the_disk_and_learns_of_the_gap(tmp_path: Path) -> None:
+    path = tmp_path / "1.log"
+    log = RotatingLogFile(str(path), 60, 3, surplus_s=0)
+    write_one_record_per_file(log, range(1))
+    said = read_log(path, LogQuery(follow=True), lambda: True)
+    assert await anext(said) == b"line 0\n"
+    end = FILES_WITH_SURPLUS_MAX + 10
+    write_one_record_per_file(log, range(1, end))
+    log.close()
+    assert len(list(tmp_path.iterdir())) == 3
+    notice, *rest = [piece async for piece in said]
+    assert b"lines are missing here" in notice
+    assert b"".join(rest) == lines(*range(end - 3, end)).encode()

@@ -221,7 +221,9 @@ class Forker(Serializable):
         self.unstarted.discard(sandbox.pod)
         self._check_free_descriptors()
         group = cgroups.group_of(config["container"])
-        log = RotatingLogFile(config["log"], config["log_bytes_max"], config["log_files_max"])
+        log = RotatingLogFile(
+            config["log"], config["log_bytes_max"], config["log_files_max"], config["log_surplus_s"]
+        )
         is_image = self.node_rootfs is not None and config["base"] == "image"
         # An image's program is PID 1 of its own namespace. Any other program gets a pause process as PID 1.
         is_pid_1 = is_image and sandbox.has_separate_pid_namespaces and target is None

@@ -8,6 +8,7 @@ The spawner reads the containers' pipes itself, so a container waits only for an
 
 from __future__ import annotations
 
+import fcntl
 import os
 import time
 
@@ -27,6 +28,10 @@ _SHORT_READ_BYTES = _READ_BYTES // 16
 _LINE_MAX = 1 << 14
 # How often one pipe is read before the event loop serves other pipes.
 _READS_PER_EVENT = 8
+# The most files of one log, including its surplus. A reader opens as many.
+FILES_WITH_SURPLUS_MAX = 100
+# A log has no surplus unless its disk has a fifth of its size free, or this much. Pods are evicted at half.
+_SURPLUS_FREE_BYTES = 2 << 30
 
 
 class RotatingLogFile(Serializable):
@@ -34,15 +39,24 @@ class RotatingLogFile(Serializable):
 
     Other programs may truncate, rename or remove it, as logrotate does. The next record still goes to the
     same path, where a new file is created if necessary.
+
+    Files beyond `files_max` are the *surplus*. It stays while a follower has yet to read it, which that shows
+    with a shared flock(2) on the file that it reads. So a container need not wait for a slow follower.
+
+    surplus_s: for how many seconds the surplus also stays for a follower that is about to come. If it is
+        negative, there is never a surplus.
     """
 
     STATE_NAME = "LogFile"
     STATE_FIELDS: ClassVar = {"_files_max": "_kept", "lost_bytes": "lost"}
 
-    def __init__(self, path: str, bytes_max: int, files_max: int) -> None:
+    def __init__(self, path: str, bytes_max: int, files_max: int, surplus_s: float = -1.0) -> None:
         self._path = path
         self._bytes_max = bytes_max
         self._files_max = files_max
+        self._allows_surplus = surplus_s >= 0
+        self._awaits_follower_until = time.monotonic() + surplus_s
+        self.has_surplus = False
         # The current file's size, descriptor (-1 while it is closed) and inode.
         self._size = 0
         self._fd = -1
@@ -141,13 +155,43 @@ class RotatingLogFile(Serializable):
     def _rotate(self) -> None:
         os.close(self._fd)
         self._fd = -1
-        for number in range(self._files_max - 1, 0, -1):
-            newer = f"{self._path}.{number - 1}" if number > 1 else self._path
-            if os.path.exists(newer):
-                os.replace(newer, f"{self._path}.{number}")
-        if self._files_max <= 1:
-            os.unlink(self._path)
+        for number in range(self._count_files(), 0, -1):
+            if os.path.exists(self._name(number - 1)):
+                os.replace(self._name(number - 1), self._name(number))
+        self.drop_surplus()
         self._open()
+
+    def _name(self, number: int) -> str:
+        return f"{self._path}.{number}" if number else self._path
+
+    def _count_files(self) -> int:
+        """Returns the number after that of the oldest file, and at least `files_max`."""
+        count = self._files_max
+        while os.path.exists(self._name(count)):
+            count += 1
+        return count
+
+    def drop_surplus(self) -> None:
+        """Deletes the surplus files that nobody needs. Raises: OSError."""
+        self.has_surplus = False
+        for number in range(self._count_files() - 1, self._files_max - 1, -1):
+            if self._allows_surplus and number < FILES_WITH_SURPLUS_MAX and self._is_needed(number):
+                self.has_surplus = True
+                return
+            os.unlink(self._name(number))
+
+    def _is_needed(self, number: int) -> bool:
+        fd = os.open(self._name(number), os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            disk = os.fstatvfs(fd)
+            if disk.f_bavail * 5 < disk.f_blocks and disk.f_bavail * disk.f_frsize < _SURPLUS_FREE_BYTES:
+                return False
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        finally:
+            os.close(fd)
+        return time.monotonic() < self._awaits_follower_until
 
     @property
     def end(self) -> tuple[int, int]:

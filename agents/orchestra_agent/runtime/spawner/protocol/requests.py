@@ -117,6 +117,8 @@ class StartOptions(TypedDict):
     tty: bool
     # The most seconds for which the container's output and its exit await the first `subscribe`.
     hold_s: float
+    # The `surplus_s` of RotatingLogFile.
+    log_surplus_s: float
     mounts: Sequence[MountRow]
     # The path /proc/PID of the agent's process. The spawner has its own mount namespace, and uses this path
     # to open hostPath volumes as the agent sees them. It is "" for a rootless agent.

@@ -11,14 +11,19 @@ is not reported. So that client gets everything, even from a command that has ex
 
 from __future__ import annotations
 
+import contextlib
 import os
 import select
+import time
 from collections.abc import Callable
 
 from orchestra_agent.runtime.spawner.containers import output_frames, stdio
-from orchestra_agent.runtime.spawner.containers.log_capture import Capture
+from orchestra_agent.runtime.spawner.containers.log_capture import Capture, RotatingLogFile
 from orchestra_agent.runtime.spawner.containers.process import SpawnedProcess
 from orchestra_agent.runtime.spawner.server.poller import Poller
+
+# How often the surplus of logs is checked, in seconds.
+_SURPLUS_CHECK_S = 2.0
 
 
 class _Subscription:
@@ -38,6 +43,24 @@ class ContainerOutputs:
         self._poller = poller
         # No list is empty. A subscription outlives its container until the agent has read everything.
         self._subscriptions: dict[SpawnedProcess, list[_Subscription]] = {}
+        # These may outlive their containers.
+        self._logs_with_surplus: set[RotatingLogFile] = set()
+        self._surplus_check_at = 0.0
+
+    def timeouts(self) -> list[float]:
+        """Returns the seconds until `drop_surplus` has work, if it has any."""
+        return [self._surplus_check_at - time.monotonic()] if self._logs_with_surplus else []
+
+    def drop_surplus(self) -> None:
+        """Deletes the log files that followers have read by now, even if their containers are silent."""
+        if not self._logs_with_surplus or time.monotonic() < self._surplus_check_at:
+            return
+        self._surplus_check_at = time.monotonic() + _SURPLUS_CHECK_S
+        for log in self._logs_with_surplus:
+            # The agent may be removing the pod's files.
+            with contextlib.suppress(OSError):
+                log.drop_surplus()
+        self._logs_with_surplus = {log for log in self._logs_with_surplus if log.has_surplus}
 
     def watch(self, process: SpawnedProcess) -> None:
         """Starts or pauses the reading of a container's output, as its hold and its subscriptions require."""
@@ -98,6 +121,8 @@ class ContainerOutputs:
 
     def _publish(self, process: SpawnedProcess, capture: Capture, chunk: bytes) -> bool:
         """Sends output to a container's clients. Returns whether they have room for more."""
+        if process.log is not None and process.log.has_surplus:
+            self._logs_with_surplus.add(process.log)
         self._send(process, output_frames.STDERR if capture.is_stderr else output_frames.STDOUT, chunk)
         return not self._is_congested(process)
 

@@ -252,6 +252,7 @@ class ProcessSupervisor(StatePart):
         timeouts = [process.deadline - now for process in self.processes.values() if process.deadline]
         timeouts += [process.held_until - now for process in self.processes.values() if process.held_until]
         timeouts += self._memory.timeouts(self._memory_limits)
+        timeouts += self.outputs.timeouts()
         if self._ending or self._dropped_stop_signals:
             timeouts.append(self._check_at - now)
         elif self.is_stopping:
@@ -271,6 +272,7 @@ class ProcessSupervisor(StatePart):
                 process.time_out()
             if process.held_until <= now:
                 self.release(process)
+        self.outputs.drop_surplus()
 
     def check_ending(self) -> None:
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
