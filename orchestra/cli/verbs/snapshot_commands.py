@@ -2,7 +2,8 @@
 
 import asyncio
 import shlex
-from contextlib import nullcontext
+from contextlib import AsyncExitStack, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,6 +22,7 @@ from orchestra.cli.verbs.stored_backups import (
     restore_of,
     stored_backup,
 )
+from orchestra.master.backups.plan import SUFFIX
 from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
@@ -296,11 +298,18 @@ async def restore(session: Session) -> int:
 
 async def restore_volume_data(session: Session) -> int:
     """Restores volume data from a backup. The arguments are the backup and any PersistentVolumeClaims."""
-    from orchestra.master.backups.restoring.volumes import restore_volumes
+    from orchestra.master.backups.restoring.sources import SavedSources
+    from orchestra.master.backups.restoring.volumes import named_sources, restore_volumes
 
-    backup_location = session.arguments[0] if session.arguments else ""
-    async with local_backup(session, text=backup_location) as backup:
-        return await restore_volumes(restore_of(session), backup, session.arguments[1:])
+    location, *names = session.arguments or [""]
+    restore = restore_of(session)
+    if not names and "namespace" not in session.given_flags:
+        restore = replace(restore, request=replace(restore.request, namespace=""))
+    async with local_backup(session, text=location) as backup, AsyncExitStack() as files:
+        sources = SavedSources(restore, backup)
+        if not (session.options.at or location.endswith(SUFFIX)):
+            await sources.replace_emptied(files)
+        return await restore_volumes(restore, sources, await named_sources(sources, names))
 
 
 async def dump(session: Session) -> int:

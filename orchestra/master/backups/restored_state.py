@@ -97,6 +97,7 @@ def volume_patch(
         if name in _VOLUME_SETTINGS or not name.startswith(_VOLUME_STATE)
         if name not in live.metadata.annotations
     }
+    annotations[volumes.RESTORED_FROM] = saved.metadata.name
     labels = {
         name: value for name, value in saved.metadata.labels.items() if name not in live.metadata.labels
     }

@@ -868,13 +868,18 @@ sections:
       by: the leader
       means: Present once the node has created the volume's folder. The value is the volume's size, such as `1Gi`.
       see: how-to/volumes.md
+    orchestra.dev/restored-from:
+      where: PersistentVolume
+      by: a restore
+      means: The volume in a backup whose data this one has received.
+      see: how-to/restoring.md
     orchestra.dev/restoring:
       where: any object in a namespace
-      by: "`snapshot restore-namespace` and `restore-volumes`"
+      by: a restore
       means: >-
         The restore of the object is unfinished: a claim still awaits its `data`, or an object its `owners` and status.
         Run the command again. No pod starts with a claim that awaits its data.
-      see: how-to/restoring.md#one-namespace
+      see: how-to/restoring.md
     orchestra.dev/quota:
       where: PersistentVolume
       by: the leader

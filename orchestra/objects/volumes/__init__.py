@@ -72,6 +72,8 @@ AWAITS_DATA: Final = "data"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
+# The volume in a backup whose data this one has received.
+RESTORED_FROM: Final = "orchestra.dev/restored-from"
 # Marks that the volume's node has reported creating the home folder. The value is the size, such as "1Gi".
 # Pods wait for this annotation. Once it is set, an agent does not replace a missing folder with an empty one.
 PROVIDED: Final = "orchestra.dev/provided"

@@ -95,7 +95,9 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     await vault.type("compose start worker")
     await vault.type("compose start app")
     await until((data / "seen").exists)
-    assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("is restored") == 2
+    said = await vault.type(f"snapshot restore-volumes {file}", code=1)
+    assert (said.out.count("is restored"), (data / "seen").exists()) == (1, True)
+    await vault.type(said.err.splitlines()[-1].strip().removeprefix("orchestra "))
     assert ((data / "rows").read_text(), (vault.path / "state.json").read_text()) == ("saved", "{}")
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
 

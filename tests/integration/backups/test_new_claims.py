@@ -8,7 +8,7 @@ from orchestra.cli.main import run
 from orchestra.master.backups.restored_state import RESTORER
 from orchestra.objects import volumes
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME
+from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, POD
 from tests.integration.backups.restic_clusters import site_of
 from tests.integration.clusters import PATIENT_COMMAND, until_objects
 from tests.released.stored import lost
@@ -77,6 +77,38 @@ async def test_pods_wait_for_the_data_of_a_new_claim_even_after_a_failed_restore
         for name in nodes:
             assert await until((data / name).read_text, retry_on=FileNotFoundError) == "saved"
         assert not [path for name in nodes for path in data.parent.glob(f"snapshots/before-*/{name}")]
+
+
+async def test_a_recreated_claim_is_restored_only_by_name_and_its_pod_waits_meanwhile(tmp_path):
+    (tmp_path / "reader.yaml").write_text(READER.replace("NAME", "reader").replace("NODE", ""))
+    async with site_of() as site:
+        await back_up_and_delete_claim(site, tmp_path)
+        await site.type(f"apply -f {tmp_path}/claim.yaml -f {tmp_path}/reader.yaml")
+        await site.type("rollout status deployment/reader")
+        data = await site.data("default", "data")
+        await until((data / "reader").exists)
+        said = await site.type(f"snapshot restore-volumes {tmp_path}/backup", 1)
+        assert "claim default/data: it was created again" in said
+        by_name = said.splitlines()[-1].strip().removeprefix("orchestra ")
+
+        await site.type(f"{by_name} --to gone", 1)
+
+        def is_only_pending(pods):
+            return [each.status.phase for each in pods.values()] == ["Pending"]
+
+        await until_objects(site.client, POD, "default", is_only_pending)
+        await site.type(by_name)
+        assert await until((data / "reader").read_text, retry_on=FileNotFoundError) == "saved"
+        assert list(data.parent.glob("snapshots/before-*/reader"))
+        assert "keeps the data" in await site.type(f"snapshot restore-volumes {tmp_path}/backup")
+
+        # The pod keeps the deleted claim in place, and a restore into that would be lost with it.
+        (data / "rows").write_text("newer")
+        await site.type("delete pvc/data --wait=false")
+        assert "keeps its data" in await site.type(by_name)
+        restored = await site.data("default", "data")
+        assert await until((restored / "reader").read_text, retry_on=FileNotFoundError) == "saved"
+        assert (data / "rows").read_text() == "newer"
 
 
 async def test_a_new_volume_gets_the_settings_of_the_saved_one(tmp_path):

@@ -1,28 +1,38 @@
 """Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary."""
 
-from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError
-from orchestra.client.waiting.claim_filling import fill
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError, PreconditionFailed
+from orchestra.client.waiting.claim_filling import annotate, fill, provision
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
+from orchestra.client.waiting.watches import watch_object_until
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
 from orchestra.master.backups import namespace_plan
-from orchestra.master.backups.restic.layout import VolumeInBackup
 from orchestra.master.backups.restored_state import volume_patch
-from orchestra.master.backups.restoring.files import LocalBackup, open_repository
+from orchestra.master.backups.restoring.files import open_repository
 from orchestra.master.backups.restoring.objects import restore_managers
 from orchestra.master.backups.restoring.request import Restore
-from orchestra.master.backups.restoring.sources import full_copy, warn_of_flaws
+from orchestra.master.backups.restoring.sources import SavedSources, full_copy, warn_of_flaws
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     NAMESPACE,
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
+    POD,
     STORAGE_CLASS,
 )
+from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
+
+# How long a deleted claim may take to go, beyond the grace periods of its pods.
+_DELETION_SECONDS: Final = 60
 
 
 async def create_namespace(restore: Restore, stored: StoredObjects, old_name: str, name: str) -> bool:
@@ -75,10 +85,87 @@ async def create_claim(restore: Restore, stored: StoredObjects, claim: storage.P
     return True
 
 
-async def restore_settings(claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume) -> None:
+async def find_claim(claim: ClaimedVolume) -> storage.PersistentVolumeClaim | None:
+    try:
+        return await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    except NotFound:
+        return None
+
+
+async def pods_with(claim: ClaimedVolume) -> list[core.Pod]:
+    """Returns the pods that use a claim, or wait for it."""
+    pods = (await claim.client.list(POD, claim.namespace)).items
+    return [
+        pod for pod in pods if claim.name in volumes.claim_names(pod) and pod.status.phase not in FINISHED
+    ]
+
+
+async def _started_pods(claim: ClaimedVolume) -> list[core.Pod]:
+    """Returns the pods that may run with a claim. Raises: OrchestraError if one must not be deleted."""
+    live = await find_claim(claim)
+    is_held = live is not None and bool(volumes.why_awaits_data(live))
+    scheduled = (pod for pod in await pods_with(claim) if pod.spec.nodeName)
+    pods = [pod for pod in scheduled if not (is_held and pod.status.phase == "Pending")]
+    for metadata in (pod.metadata for pod in pods):
+        if not claim.force and not any(each.controller for each in metadata.ownerReferences):
+            raise OrchestraError(
+                f"pod {metadata.name} uses it, and no controller would recreate it: --force deletes it"
+            )
+    return pods
+
+
+async def _delete_pods(claim: ClaimedVolume, pods: Iterable[core.Pod]) -> None:
+    for metadata in (pod.metadata for pod in pods):
+        with suppress(NotFound, PreconditionFailed):
+            await claim.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
+
+
+def is_recreated(volume: storage.PersistentVolume, saved: SavedVolume) -> bool:
+    """Whether a claim's volume began empty, after the one that was saved."""
+    return volume.metadata.name != saved.volume and volumes.RESTORED_FROM not in volume.metadata.annotations
+
+
+async def finish_deletion(claim: ClaimedVolume, live: storage.PersistentVolumeClaim) -> None:
+    """Stops the pods that keep a deleted claim in place, and waits until it is gone. Its volume stays."""
+    pods = await _started_pods(claim)
+    if name := live.spec.volumeName:
+        patch = {"spec": {"persistentVolumeReclaimPolicy": "Retain"}}
+        await claim.client.patch(PERSISTENT_VOLUME, "", name, patch, "merge")
+        claim.report(
+            f"claim {claim.namespace}/{claim.name} was deleted: persistentvolume {name} keeps its data"
+        )
+    await _delete_pods(claim, pods)
+    seconds = _DELETION_SECONDS + max((pod.spec.terminationGracePeriodSeconds for pod in pods), default=0)
+    try:
+        async with asyncio.timeout(seconds):
+            await watch_object_until(
+                claim.client,
+                PERSISTENT_VOLUME_CLAIM,
+                claim.namespace,
+                claim.name,
+                lambda each: each is None or each.metadata.uid != live.metadata.uid,
+            )
+    except TimeoutError:
+        raise OrchestraError("it is being deleted, and something holds that up: see its finalizers") from None
+
+
+async def prepare_volume(claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume, node: str) -> None:
+    """Gives a claim a volume, and stops the pods on a recreated one until `restore_data` has filled it."""
+    live = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    was_in_use = bool(live.spec.volumeName) and not volumes.why_awaits_data(live)
+    volume = await provision(claim, node)
+    if is_recreated(volume, saved):
+        pods = await _started_pods(claim)
+        await annotate(claim, {volumes.RESTORING: volumes.AWAITS_DATA})
+        await _delete_pods(claim, [*pods, *await _started_pods(claim)])
+    await _restore_settings(claim, stored, saved, is_new=not was_in_use)
+
+
+async def _restore_settings(
+    claim: ClaimedVolume, stored: StoredObjects, saved: SavedVolume, *, is_new: bool
+) -> None:
     """Gives a new claim its field managers, and a volume that replaces the saved one its settings."""
     live = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
-    is_new = bool(volumes.why_awaits_data(live))
     old_claim = stored.get(PERSISTENT_VOLUME_CLAIM, saved.namespace, saved.claim) if is_new else None
     if old_claim is not None:
         await restore_managers(claim.client, PERSISTENT_VOLUME_CLAIM, old_claim, live)
@@ -147,15 +234,16 @@ async def _free_volume(
 async def restore_data(
     restore: Restore,
     claim: ClaimedVolume,
-    backup: LocalBackup,
+    sources: SavedSources,
     saved: SavedVolume,
-    data: VolumeInBackup,
     node: str,
     *,
     is_new: bool,
     next_state: str | None = None,
 ) -> None:
     """Fills a claim's volume with its data from a backup. `fill` describes the other arguments."""
+    backup = sources.backup_of(saved)
+    data = sources.all[saved]
 
     async def send(volume: str, snapshot: str) -> None:
         warn_of_flaws(restore, saved, data)

@@ -81,6 +81,23 @@ async def fetched(location: Location, name: str) -> AsyncIterator[Path]:
             raise OrchestraError(str(error).replace(download_dir, str(location))) from error
 
 
+class OpenBackups:
+    """Fetches and decrypts each backup of a destination once. The files last until `files` is closed."""
+
+    def __init__(self, location: Location, files: contextlib.AsyncExitStack) -> None:
+        self._location = location
+        self._files = files
+        self._opened: dict[str, LocalBackup] = {}
+
+    async def get(self, name: str, secrets: BackupSecrets) -> LocalBackup:
+        """Returns the backup whose file has this name. Raises: OrchestraError."""
+        if name not in self._opened:
+            file = await self._files.enter_async_context(fetched(self._location, name))
+            stored = LocalBackup(file, self._location, secrets, is_named_file=False)
+            self._opened[name] = await self._files.enter_async_context(decrypted(stored))
+        return self._opened[name]._replace(secrets=secrets)
+
+
 def is_locked(backup: LocalBackup) -> bool:
     """Whether a backup is encrypted, and the user has given neither a password nor keys."""
     has_keys_beside = backup.is_named_file and Path(f"{backup.address}.keys").exists()

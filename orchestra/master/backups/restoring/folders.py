@@ -89,6 +89,8 @@ class FolderRestore:
                 restore.reporter.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
                 self._note_restored(saved)
                 return
+            if not (found.has_data or found.is_empty or data.problem):
+                raise OrchestraError(self.sources.refusal_to_overwrite(saved))
         if plan is None or data.problem:
             lack = f"the backup lacks it: {data.problem}. {await self.sources.advice(saved)}"
             # Without a plan, no backup has the folder, and it may well be intact.
@@ -137,7 +139,7 @@ class FolderRestore:
 
     async def _send(self, saved: SavedVolume, data: VolumeInBackup, folder: HostFolder) -> CopyResult:
         restore = self._restore
-        backup = self.sources.backup
+        backup = self.sources.backup_of(saved)
         target = VolumeInput(host_folder=folder, restores_folder=True, force=restore.request.force)
         target.host_folder.size = data.size
         if data.reference is None:

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Iterable, Sequence
 
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.versions import release_of
-from orchestra.client.waiting.claim_filling import provision
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.restoring import claims as restored_claims
@@ -299,11 +298,11 @@ class _NamespaceRestore:
         if not is_unfinished and not restore.request.overwrite:
             self._keep(planned)
             return
-        await provision(claim, self._relocation.node_for_claim(saved))
-        await restored_claims.restore_settings(claim, self._stored, saved)
+        await restored_claims.prepare_volume(
+            claim, self._stored, saved, self._relocation.node_for_claim(saved)
+        )
         node = await self._relocation.node_for_volume(claim, saved)
-        data = self._volumes[saved]
         next_state = AWAITS_OWNERS if planned.owners else None
         await restored_claims.restore_data(
-            restore, claim, self._backup, saved, data, node, is_new=is_new, next_state=next_state
+            restore, claim, self._sources, saved, node, is_new=is_new, next_state=next_state
         )

@@ -24,7 +24,7 @@ class Reporter(Protocol):
 class RestoreRequest:
     """The options of a restore. An empty text means the default."""
 
-    # The namespace in which names are looked up.
+    # The namespace in which names are looked up. A restore without names is limited to it.
     namespace: str = ""
     to_namespace: str = ""
     to_node: str = ""
@@ -40,6 +40,8 @@ class RestoreRequest:
     timeout_seconds: float = 0
     # The flags to repeat in a command that is suggested.
     repeated_flags: tuple[str, ...] = ()
+    # Whether this is `backup restore`, and not a command that names the backup.
+    uses_setting: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,17 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.master.backups.destinations import open_destination
-from orchestra.master.backups.plan import backups_among
+from orchestra.master.backups.ledger.problems import time_text
+from orchestra.master.backups.plan import Backup, backups_among
 from orchestra.master.backups.restic.layout import VolumeInBackup
-from orchestra.master.backups.restoring.files import LocalBackup, fetched, volumes_of
+from orchestra.master.backups.restoring import history
+from orchestra.master.backups.restoring.files import LocalBackup, OpenBackups, fetched, volumes_of
+from orchestra.master.backups.restoring.history import name_of
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.replication.backups.backup import store_in_backup
 
 NO_VOLUMES: Final = "this backup holds no volumes: `orchestra snapshot save --volumes` saves them"
 # How much the search of earlier backups may download from a bucket.
@@ -49,13 +53,60 @@ async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[by
 
 
 class SavedSources:
-    """The sources of one backup. The methods raise OrchestraError."""
+    """The sources of one backup, and those that `take_from` adds. The methods raise OrchestraError."""
 
     def __init__(self, restore: Restore, backup: LocalBackup) -> None:
         self._restore = restore
         self.backup = backup
         self.all = volumes_of(backup.file)
+        self._from_others: dict[SavedVolume, LocalBackup] = {}
         self._by_earlier_name: dict[str, Mapping[SavedVolume, VolumeInBackup]] = {}
+
+    def backup_of(self, saved: SavedVolume) -> LocalBackup:
+        return self._from_others.get(saved, self.backup)
+
+    def take_from(self, backup: LocalBackup, saved: SavedVolume) -> None:
+        """Takes a source from another backup, in place of what this one has under its name."""
+        data = volumes_of(backup.file).get(saved)
+        if data is None:
+            raise OrchestraError(f"{backup.address} lacks {describe(saved)}")
+        for each in [each for each in self.all if name_of(each) == name_of(saved)]:
+            del self.all[each]
+        self.all[saved] = data
+        self._from_others[saved] = backup
+
+    async def replace_emptied(self, files: contextlib.AsyncExitStack) -> None:
+        """Takes the sources that are emptied in a scheduled backup from their last good ones."""
+        backup = self.backup
+        own = self._scheduled()
+        if own is None:
+            return
+        ledger = history.ledger_in(await asyncio.to_thread(store_in_backup, backup.file), own.series)
+        async with open_destination(backup.location) as destination:
+            stored = backups_among(await destination.sizes())
+            stored = [each for each in stored if each.series == own.series and each <= own]
+            await history.complete(ledger, stored, destination, self._restore.reporter)
+        opened = OpenBackups(backup.location, files)
+        for each in history.histories([ledger], own.taken).values():
+            good = each.choose()
+            if good and each.versions[-1].is_emptied and not good.is_emptied:
+                self.take_from(await opened.get(good.backup.name, backup.secrets), good.saved)
+                self._restore.reporter.warn(f"It has {each.description} emptied: using {good.backup.name}")
+
+    def _scheduled(self) -> Backup | None:
+        """Returns None for a file of `snapshot save`, which belongs to no series."""
+        return next(iter(backups_among({self.backup.file.name: 0})), None)
+
+    def command_for(self, saved: SavedVolume) -> str:
+        """Returns the command that restores a source by its name."""
+        return self._command(Earlier(self.backup_of(saved).address, saved, self.all[saved]))
+
+    def refusal_to_overwrite(self, saved: SavedVolume) -> str:
+        """Returns the error of a restore without names, for a source that has started afresh."""
+        return (
+            "it was created again since its backup, and lacks the saved data. To restore that, and to set "
+            f"aside what was written since, run:\n  {self.command_for(saved)}"
+        )
 
     async def named(self, name: str, *, is_dump: bool = False) -> list[SavedVolume]:
         """Returns the source in the command's namespace. A claim that was recreated may have several."""
@@ -108,16 +159,24 @@ class SavedSources:
         return self._advice(earlier) if earlier else "No earlier backup with it was found"
 
     def _advice(self, earlier: Earlier) -> str:
-        verb = "dump" if earlier.saved.type == "dump" else "restore-volumes"
-        name = names_of(earlier.saved, earlier.data)[0]
-        words = ["orchestra", "snapshot", verb, earlier.address, name, "-n", earlier.saved.namespace]
-        command = shlex.join([*words, *self._restore.request.repeated_flags])
-        return f"To get it from the newest earlier backup that has it, run:\n  {command}"
+        return f"To get it from the newest earlier backup that has it, run:\n  {self._command(earlier)}"
+
+    def _command(self, source: Earlier) -> str:
+        request = self._restore.request
+        saved = source.saved
+        name = names_of(saved, source.data)[0]
+        if request.uses_setting:
+            (backup,) = backups_among({source.address.rpartition("/")[2]: 0})
+            name = f"volume/{name}" if name == saved.claim else name
+            words = ["backup", "restore", name, "-n", saved.namespace, f"--at={time_text(backup.taken)}"]
+        else:
+            verb = "dump" if saved.type == "dump" else "restore-volumes"
+            words = ["snapshot", verb, source.address, name, "-n", saved.namespace]
+        return shlex.join(["orchestra", *words, *request.repeated_flags])
 
     async def _search(self, matches: Callable[[SavedVolume, VolumeInBackup], bool]) -> Earlier | None:
         location = self.backup.location
-        # A file of `snapshot save` belongs to no series.
-        own = next(iter(backups_among({self.backup.file.name: 0})), None)
+        own = self._scheduled()
         if own is None:
             return None
         async with open_destination(location) as destination:

@@ -1,0 +1,138 @@
+"""Lists the backups of each source in a destination, and chooses among them."""
+
+import tempfile
+import zlib
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra.master.backups import survey
+from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.ledger import entries
+from orchestra.master.backups.ledger.retention import COPIES_MAX
+from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.progress import LEDGER_KEY
+from orchestra.master.backups.restoring.request import Reporter
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.pb import PARSE_ERRORS
+from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
+from orchestra.store.mvcc.machine import KvStateMachine
+from orchestra.store.mvcc.model import Range
+
+# Data that starts afresh beside older backups counts as emptied for at most this long. After that the owner
+# has evidently accepted it, and no ledger could record so, because the two are in different entries.
+_DOUBT_SECONDS: Final = 30 * 86400
+
+
+class SourceName(NamedTuple):
+    """What stays the same when a source gets another volume, or another series."""
+
+    namespace: str
+    claim: str
+
+
+def name_of(saved: SavedVolume) -> SourceName:
+    return SourceName(saved.namespace, saved.claim)
+
+
+class Version(NamedTuple):
+    """A source's data in one backup."""
+
+    backup: Backup
+    saved: SavedVolume
+    size: int
+    # As in `Copy`.
+    flaw: str = ""
+    is_emptied: bool = False
+    is_damaged: bool = False
+
+    @property
+    def is_good(self) -> bool:
+        return not (self.flaw or self.is_emptied or self.is_damaged)
+
+
+class History(NamedTuple):
+    # As in `DataSource`.
+    title: str
+    description: str
+    # Oldest first, and never empty.
+    versions: Sequence[Version]
+
+    def choose(self, at: int = 0) -> Version | None:
+        """Returns the last version up to a time. Without one, the last good, or else the least bad."""
+        if at:
+            return next((each for each in reversed(self.versions) if each.backup.taken <= at), None)
+        return max(self.versions, key=lambda each: (not each.is_emptied, each.is_good, each.backup.taken))
+
+
+def ledger_in(store: KvStateMachine, series: str) -> Ledger:
+    """Returns the ledger in a backup's store, or an empty one. It lacks that backup itself."""
+    for stored in store.range(Range(LEDGER_KEY)).kvs:
+        # `complete` then reads the backups instead.
+        with suppress(zlib.error, *PARSE_ERRORS):
+            ledger = Ledger.FromString(zlib.decompress(stored.value))
+            if ledger.series == series:
+                return ledger
+    return Ledger(series=series)
+
+
+async def complete(
+    ledger: Ledger, stored: Sequence[Backup], destination: BackupDestination, reporter: Reporter
+) -> None:
+    """Makes a ledger describe the last COPIES_MAX of the `stored` backups, and any others that it has."""
+    entries.forget_backups(ledger, {each.taken for each in ledger.backups} - {each.taken for each in stored})
+    known = {each.taken for each in ledger.backups}
+    with tempfile.TemporaryDirectory() as folder:
+        for backup in (each for each in stored[-COPIES_MAX:] if each.taken not in known):
+            try:
+                volumes, lacks = await survey.stored_items(destination, backup, Path(folder, backup.name))
+            except OrchestraError as error:
+                reporter.warn(f"Warning: {backup.name} cannot be read: {error}")
+            else:
+                survey.adopt(ledger, backup, volumes, lacks, backup.taken)
+
+
+def histories(ledgers: Iterable[Ledger], now: int, born: int = 0) -> dict[SourceName, History]:
+    """Joins the entries of each source. `born` is when the cluster was created.
+
+    A source has several entries if it is in several series, or if a claim's earlier volume was retained.
+    """
+    found: dict[SourceName, list[tuple[str, Source]]] = defaultdict(list)
+    for ledger in ledgers:
+        for source in ledger.sources:
+            if source.copies and source.claim:
+                found[name_of(entries.saved_as(source))].append((ledger.series, source))
+    return {name: _joined(parts, now, born) for name, parts in found.items()}
+
+
+def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History:
+    ordered = sorted(parts, key=lambda part: part[1].copies[0].taken)
+    versions: list[Version] = []
+    best: list[Copy] = []
+    for series, source in ordered:
+        start = source.copies[0].taken
+        # Later copies of the same volume are of a retained one, which no pod uses.
+        versions = [each for each in versions if each.backup.taken < start]
+        best = [each for each in best if each.taken < start]
+        is_in_doubt = bool(best) and now <= max(best[-1].taken, born) + _DOUBT_SECONDS
+        for copy in source.copies:
+            is_in_doubt = is_in_doubt and _is_emptied_after(best[-1], copy)
+            is_emptied = is_in_doubt or copy.is_emptied
+            saved = entries.saved_as(source)._replace(volume=copy.volume.partition(" ")[0])
+            is_damaged = copy.taken <= source.damage.until
+            versions.append(
+                Version(Backup(copy.taken, series), saved, copy.size, copy.flaw, is_emptied, is_damaged)
+            )
+            if not is_emptied:
+                best.append(copy)
+    newest = ordered[-1][1]
+    return History(newest.title, newest.description, versions)
+
+
+def _is_emptied_after(before: Copy, copy: Copy) -> bool:
+    pair = Source(copies=[before])
+    entries.add_copy(pair, copy)
+    return entries.is_emptied(pair)
