@@ -46,6 +46,8 @@ class Flag(NamedTuple):
     # Validates a value from that YAML file or from an environment variable. Raises: ValueError, UsageError.
     # It must not inspect the local machine (its paths, say), because the file may be meant for another one.
     check: Callable[[Any], object] | None = None
+    # With `implied_value`, and in place of `choices` if the command validates the value itself.
+    usual_values: tuple[str, ...] = ()
 
     @property
     def attribute(self) -> str:
@@ -74,6 +76,10 @@ class ParsedArguments:
         self.trailing_arguments: list[str] | None = None
         # The long names of the flags that appear on the command line.
         self.given_flags: set[str] = set()
+        # Those of them whose value a repetition has replaced.
+        self.overridden_flags: set[str] = set()
+        # Each flag, as typed, that needs no value and is followed by a possible one, with that argument.
+        self.detached_values: list[tuple[str, str]] = []
 
 
 def parse_duration(text: str) -> float:
@@ -160,9 +166,12 @@ class _Parser:
     def set(self, flag: Flag, spelling: str, text: str) -> None:
         value = _convert(flag, spelling, text)
         options = self.parsed.options
+        is_repeated = flag.name in self.parsed.given_flags
         if flag.type in ("list", "array"):
-            before = getattr(options, flag.attribute) if flag.name in self.parsed.given_flags else []
+            before = getattr(options, flag.attribute) if is_repeated else []
             value = [*before, *(value if flag.type == "list" else [value])]
+        elif is_repeated and flag.type != "level" and value != getattr(options, flag.attribute):
+            self.parsed.overridden_flags.add(flag.name)
         setattr(options, flag.attribute, value)
         self.parsed.given_flags.add(flag.name)
 
@@ -171,17 +180,16 @@ class _Parser:
         if attached is not None:
             self.set(flag, spelling, attached)
             return 0
-        if flag.type == "bool":
-            self.set(flag, spelling, "true")
+        if flag.type == "bool" or flag.implied_value is not None:
+            if rest and rest[0] in ("true", "false", *flag.choices, *flag.usual_values):
+                self.parsed.detached_values.append((spelling, rest[0]))
+            self.set(flag, spelling, flag.implied_value or "true")
             return 0
         if flag.type == "level":
             if rest and rest[0].isdecimal():
                 self.set(flag, spelling, rest[0])
                 return 1
             self.set(flag, spelling, str(getattr(self.parsed.options, flag.attribute) + 1))
-            return 0
-        if flag.implied_value is not None:
-            self.set(flag, spelling, flag.implied_value)
             return 0
         if not rest:
             raise UsageError(f"flag needs an argument: {spelling}")

@@ -18,6 +18,7 @@ from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.cli.command import Command, global_help
 from orchestra.cli.config import resolve_settings
 from orchestra.cli.flags import FILENAME, GLOBAL_FLAGS, Flag, parse, split_verb
+from orchestra.cli.ignored_input import refuse_ignored_input
 from orchestra.cli.invocation import (
     FAILED,
     INTERRUPTED,
@@ -315,6 +316,7 @@ def parse_command_line(
         if options.help or not is_runnable:
             write_text(out or sys.stdout, command.help())
             return OK
+        refuse_ignored_input(command, parsed)
         if command.run is not None:
             _configure_logging(options.v)
         context = "" if command.names_fleet else options.context

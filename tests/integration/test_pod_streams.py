@@ -182,6 +182,15 @@ async def test_a_command_outlives_orchestra_exec(
         assert (await asyncio.wait_for(waiting.communicate(), DEADLINE_SECONDS)).exit_code == 0
 
 
+async def test_exec_refuses_to_drop_its_input(cluster: LocalCluster, tmp_path: Path) -> None:
+    (tmp_path / "rows").write_text("a\nb\n")
+    command = f"{sys.executable} -m orchestra exec --server={cluster.server} sleeper -- true"
+    loop = f"while read row; do {command}; echo $?; done"
+    script = f"{command} <rows; echo $?; cat rows | {command}; echo $?; cat rows | {loop}"
+    said = await asyncio.to_thread(subprocess.run, ["sh", "-c", script], cwd=tmp_path, capture_output=True)
+    assert (said.stdout.split(), said.stderr.count(b"add -i")) == ([b"2", b"2", b"0", b"0"], 2)
+
+
 async def test_callers_that_disconnect_leave_no_processes(cluster: LocalCluster, client: Client) -> None:
     files = Path(f"/proc/{cluster.agents['n1'].pid}/fd")
     before = len(list(files.iterdir()))

@@ -31,6 +31,8 @@ _FLAGS_FOR_MANIFESTS = {"selector", "output", "prune", "server-side", "force-con
 
 async def _apply(session: Session) -> int:
     options = session.options
+    if not options.overwrite:
+        raise UsageError("the manifest's values always win: to keep others' changes, use --server-side")
     chart_paths = [name for name in options.filename if is_chart(name)]
     if not chart_paths:
         try:
@@ -149,7 +151,7 @@ COMMANDS = (
             Flag("timeout", "How long --wait waits for each object. 0 means two minutes.", type="duration"),
             Flag(
                 "overwrite",
-                "Accepted for compatibility with kubectl, and ignored: the manifest's values always win.",
+                "For compatibility with kubectl. It cannot be false: the manifest's values always win.",
                 type="bool",
                 default=True,
             ),

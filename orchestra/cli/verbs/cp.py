@@ -160,6 +160,8 @@ async def _cp(session: Session) -> int:
         raise UsageError("one of source and destination must be in a pod (POD:PATH), the other one local")
     remote = source if source.pod else target
     if remote.namespace:
+        if session.settings.is_namespace_explicit and session.namespace != remote.namespace:
+            raise UsageError(f'--namespace is "{session.namespace}", but the path is in "{remote.namespace}"')
         session.settings = session.settings._replace(namespace=remote.namespace)
     try:
         pod, _ = await pod_named(session, remote.pod)

@@ -21,7 +21,7 @@ from orchestra.cli.flags import (
     SELECTOR,
     Flag,
 )
-from orchestra.cli.printing.names import object_name, qualified_kind
+from orchestra.cli.printing.names import qualified_kind
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.files import ComposeFileGiven
 from orchestra.cli.resources.finding import find, request_namespace
@@ -118,6 +118,7 @@ async def _delete(session: Session) -> int:
     print_error, *results = await asyncio.gather(print_deletions(), *deletions, return_exceptions=True)
     if isinstance(print_error, BaseException):
         raise print_error
+    printer.finish()
     failures = [*found.failures]
     terminating = []
     for obj, result in zip(found.objects, results, strict=True):
@@ -165,8 +166,8 @@ async def _delete_object(
 
 
 def _print_deleted(session: Session, printer: ChangePrinter, obj: ApiObject) -> None:
-    if session.options.output == "name":
-        session.print_line(object_name(obj))
+    if session.options.output:
+        printer.report(obj, "deleted")
     else:
         force = "force " if session.options.force else ""
         printer.line(f'{qualified_kind(kind_of(obj))} "{obj.metadata.name}" {force}deleted')
@@ -196,6 +197,7 @@ COMMANDS = (
                 "How to treat dependents: background, foreground or orphan.",
                 default="background",
                 implied_value="background",
+                usual_values=tuple(_PROPAGATION_BY_CASCADE),
             ),
             DRY_RUN,
             FIELD_SELECTOR,

@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, cast
 
 from orchestra.base.errors import AlreadyExists, Conflict, Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.cli.resources.changes import ChangePrinter
-from orchestra.cli.resources.from_flags import parse_port_number
+from orchestra.cli.resources.from_flags import parse_key_values, parse_port_number
 from orchestra.cli.session import Session
 from orchestra.cli.verbs.expose_advice import wait_and_advise
+from orchestra.cli.verbs.overrides import apply_overrides
 from orchestra.objects import intstr
 from orchestra.objects.browser_sign_in.annotations import SIGN_IN, CannotProtect, read_sign_in
+from orchestra.objects.codec.zero_values import same
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network import https
@@ -263,11 +265,29 @@ async def _find_or_build_service(
     if kind is not SERVICE and not _selects_pods_of(found.spec.selector, obj):
         raise OrchestraError(f"service/{name} exists, and is for other pods: give another name with --name")
     chosen = choose_http_port(found.spec.ports, wanted, f"service/{name}")
-    asks_other_type = options.type not in ("", found.spec.type)
-    asks_other_target = options.target_port not in ("", str(intstr.value_of(chosen.targetPort)))
-    if asks_other_type or asks_other_target:
-        session.warn(f"warning: service/{name} exists, and keeps its type and its target port")
+    if unmet := _unmet_flags(session, found, chosen):
+        raise OrchestraError(
+            f"service/{name} exists, and --{unmet[0]} would not change it: edit it, or give another --name"
+        )
     return found, chosen.port, False
+
+
+def _unmet_flags(session: Session, service: core.Service, port: core.ServicePort) -> list[str]:
+    """Returns the flags that ask for something other than what an existing Service has."""
+    options = session.options
+    spec = service.spec
+    labels = parse_key_values(options.labels, what="label")
+    is_met = {
+        "type": options.type in ("", spec.type),
+        "target-port": options.target_port in ("", str(intstr.value_of(port.targetPort))),
+        "cluster-ip": options.cluster_ip in ("", spec.clusterIP),
+        "load-balancer-ip": options.load_balancer_ip in ("", spec.loadBalancerIP),
+        "session-affinity": options.session_affinity in ("", spec.sessionAffinity),
+        "external-ip": {*options.external_ip} <= {*spec.externalIPs},
+        "labels": labels.items() <= dict(service.metadata.labels).items(),
+        "overrides": same(apply_overrides(session, service), service),
+    }
+    return [flag for flag, holds in is_met.items() if not holds]
 
 
 def _declared_ports(obj: "ObjectWithSpec") -> Sequence[core.ServicePort]:

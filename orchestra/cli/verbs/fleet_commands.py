@@ -174,7 +174,8 @@ async def _inspect_hosts(fleet: FleetOperation) -> None:
 async def status(session: Session) -> int:
     """Prints a row for each host and each other machine of the cluster. Returns 1 unless all are healthy."""
     session.reject_arguments()
-    async with connect_to_fleet(session, load_existing_fleet(session), changes=False) as fleet:
+    saved = load_existing_fleet(session, only_reads=True)
+    async with connect_to_fleet(session, saved, changes=False) as fleet:
         await _inspect_hosts(fleet)
         members = {}
         nodes = {}

@@ -63,10 +63,12 @@ def load_fleet(session: Session, host_arguments: Sequence[str] = (), roles: Sequ
     return saved
 
 
-def load_existing_fleet(session: Session) -> SavedFleet:
+def load_existing_fleet(session: Session, *, only_reads: bool = False) -> SavedFleet:
     """Loads the fleet. Raises OrchestraError if it is saved, and -f names only hosts that it lacks."""
     saved = load_fleet(session)
     saved.check_is_same()
+    if not (only_reads or session.arguments):
+        saved.check_file_is_complete()
     return saved
 
 

@@ -27,6 +27,7 @@ from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_s
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.sites.contexts import context_addresses
 from orchestra.hosts.services.layout import MASTER
+from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.syntax.documents import read_value
 from orchestra.store.persistence.disk import SystemDisk, replace_file
@@ -72,6 +73,14 @@ class SavedFleet:
         """Raises OrchestraError if the command names hosts, and the saved fleet has none of them."""
         if self._are_all_new():
             raise self._other_hosts_error()
+
+    def check_file_is_complete(self) -> None:
+        """Raises UsageError if a command for all hosts would change some that its inventory file lacks."""
+        if self.given and (others := [each.target for each in self.known if not self._is_in_file(each)]):
+            raise UsageError(
+                f'the fleet "{self.name}" also has {abbreviate_names(others)}, which the file lacks: name '
+                "the hosts, or leave out -f for all of them"
+            )
 
     def _are_all_new(self) -> bool:
         if not (self.known and self.given):

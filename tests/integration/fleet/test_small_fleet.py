@@ -65,6 +65,8 @@ async def test_a_small_fleet_and_its_refusals(tmp_path, is_whole):
         assert edits in machines.run("pi2", "cat /etc/orchestra/agent.yaml")
         file.write_text("hosts: [pi1, {host: pi2, agent: {shutdown-grace-period: 50s}}]")
         assert "was edited" in await laptop.type(WITH_PASSWORD % "up -f fleet.yaml --dry-run", 1)
+        file.write_text("hosts: [pi1]")
+        assert "also has pi2" in await laptop.type("orchestra fleet reset --yes -f fleet.yaml", 2)
 
         if is_whole:
             await upgrade_with_drain(laptop)
