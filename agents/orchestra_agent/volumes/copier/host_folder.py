@@ -19,7 +19,7 @@ from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes.copies import STAGING_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HostFolder
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX, work_folder_of
+from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX, stem_of, work_folder_of
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.receiver import receive_tree
@@ -78,10 +78,11 @@ def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int
     work.mkdir(mode=0o700)
     budget = DiskBudget(work, thresholds)
     install = _replace_entries if work.parent == path else _replace
+    result = CopyResult()
     if command.verb == CopyCommand.RECOVER:
         from orchestra_agent.volumes.copier import restic
 
-        with restic.recovered(work, frames, budget) as restored:
+        with restic.recovered(work, frames, budget, result) as restored:
             aside = install(path, restored)
     else:
         restored = work / "draft"
@@ -91,7 +92,8 @@ def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int
     if aside.is_dir() and not any(aside.iterdir()):
         aside.rmdir()
     sync_directory(work.parent)
-    return CopyResult(set_aside=str(aside) if aside.exists() else "")
+    result.set_aside = str(aside) if aside.exists() else ""
+    return result
 
 
 def _make_parents(path: Path, saved: Sequence[HostFolder.Parent]) -> None:
@@ -127,7 +129,7 @@ def _aside_path(folder: Path, name: str) -> Path:
 
 def _replace(path: Path, restored: Path) -> Path:
     """Returns where any old content now is."""
-    aside = _aside_path(path.parent, path.name)
+    aside = _aside_path(path.parent, stem_of(path))
     _rename_all([(path, aside), (restored, path)] if path.exists() else [(restored, path)])
     return aside
 

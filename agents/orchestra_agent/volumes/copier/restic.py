@@ -41,6 +41,7 @@ from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.amending.sizes import restored_bytes
 from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.volumes.copier.amending.staging import Staging
+from orchestra_agent.volumes.copier.completing import complete, needs_completion
 from orchestra_agent.volumes.copier.confinement import Confinement, Place
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.live.changes import times_show_all_writes, tracking
@@ -53,6 +54,8 @@ _RESTORED_FOLDER: Final = "restored"
 _CACHE_BYTES_PER_FILE: Final = 300
 # restic's exit code after it has written a snapshot without the files that it could not read.
 _INCOMPLETE: Final = 3
+# restic's last words after a restore that has gone through all files, and has failed for some.
+_SKIPPED_FILES: Final = re.compile(r"There were \d+ errors$")
 _DOUBLE_STARS_MAX: Final = 5
 
 
@@ -78,6 +81,8 @@ def back_up(
         snapshot = AmendedSnapshot(original.body, top, open_packs, Staging(staged.fileno(), budget), tracker)
         if first_pass.has_skipped_files:
             tracker.report_missing(snapshot.is_copied)
+        # restic replaces the invalid bytes in such names.
+        tracker.report_binary_attribute_names()
         result = catch_up(snapshot, tracker, policy)
         if snapshot.is_changed:
             snapshot.write()
@@ -89,8 +94,11 @@ def back_up(
 
 
 @contextlib.contextmanager
-def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[Path]:
-    """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`."""
+def recovered(work: Path, stream: FrameStream, budget: DiskBudget, result: CopyResult) -> Iterator[Path]:
+    """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`.
+
+    `result.unreadable` names the files that this node cannot have as they were.
+    """
     task = ResticTask.FromString(stream.receive_bytes())
     work = work.resolve()
     target = work / _RESTORED_FOLDER
@@ -107,11 +115,7 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
             if not 0 < task.size < free // 2:
                 needed = restored_bytes(SnapshotFiles(_open_packs(restic, task, work), task.snapshot))
                 tree.require_bytes(needed, free)
-            confined = _confined(restic, work, _writable_folder(restic, target))
-            confined.run(
-                ["restore", "--quiet", "--no-lock", "--sparse", f"--target={target}", task.snapshot],
-                task.password,
-            )
+            result.unreadable = _restore(restic, task, work, budget)
             entries = list(target.iterdir())
             if len(entries) != 1 or entries[0].is_symlink():
                 raise OrchestraError("the restic snapshot does not consist of one folder or file")
@@ -122,6 +126,24 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget) -> Iterator[P
             yield entries[0]
         finally:
             remove_tree(work)
+
+
+def _restore(restic: Restic, task: ResticTask, work: Path, budget: DiskBudget) -> str:
+    """Fills the folder _RESTORED_FOLDER. Returns what could not be restored exactly, or ""."""
+    target = work / _RESTORED_FOLDER
+    arguments = ["restore", "--quiet", "--no-lock", "--sparse", f"--target={target}", task.snapshot]
+    has_skipped_files = False
+    try:
+        _confined(restic, work, _writable_folder(restic, target)).run(arguments, task.password)
+    except ResticFailed as error:
+        if not _SKIPPED_FILES.search(str(error)):
+            raise
+        has_skipped_files = True
+    files = SnapshotFiles(_open_packs(restic, task, work, reads_chunks=has_skipped_files), task.snapshot)
+    if not has_skipped_files and not needs_completion(files):
+        return ""
+    with tree.opened(_RESTORED_FOLDER, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, restic.lock) as root:
+        return complete(files, root, budget, verifies_content=has_skipped_files)
 
 
 class _Link:
@@ -225,8 +247,9 @@ def _writable_folder(restic: Restic, path: Path) -> Place:
     return Place(path, os.lstat(path.name, dir_fd=restic.lock), is_writable=True)
 
 
-def _open_packs(restic: Restic, task: ResticTask, work: Path) -> Packs:
-    return Packs(restic.handle, open_key(restic.handle, task.password), work / _CACHE_FOLDER)
+def _open_packs(restic: Restic, task: ResticTask, work: Path, *, reads_chunks: bool = False) -> Packs:
+    key = open_key(restic.handle, task.password)
+    return Packs(restic.handle, key, work / _CACHE_FOLDER, reads_chunks=reads_chunks)
 
 
 @contextlib.contextmanager

@@ -30,9 +30,10 @@ DEPTH_MAX: Final = 2048
 # One item of `Entry.hashes`: a block's offset, and the first 16 bytes of its SHA-256.
 BLOCK_HASH: Final = struct.Struct(">Q16s")
 NO_SPACE_MESSAGE: Final = "it needs {}, and its disk can spare {} before pods are evicted"
+_SHOWN_CHARS_MAX: Final = 200
 _ZEROS: Final = bytes(BLOCK_BYTES)
 # The SELinux label is not copied, because each node's own policy sets it.
-_SELINUX_ATTRIBUTE: Final = "security.selinux"
+SELINUX_ATTRIBUTE: Final = "security.selinux"
 # The latest time that fits into an int64 of nanoseconds, in the year 2262.
 _NS_MAX: Final = (1 << 63) - 1
 # The earliest time that ext4 and XFS can store, in 1901.
@@ -128,7 +129,13 @@ def errors_with_path(path: bytes) -> Iterator[None]:
     except OSError as error:
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
             raise NoSpaceForCopy(str(error.strerror)) from error
-        raise OrchestraError(f"./{path.decode(errors='replace')[-300:]}: {error.strerror}") from error
+        raise OrchestraError(f"{shown_path(path)}: {error.strerror}") from error
+
+
+def shown_path(path: bytes) -> str:
+    """Returns the end of a path in a volume, for a message."""
+    text = path.decode(errors="replace")
+    return f"./{text}" if len(text) <= _SHOWN_CHARS_MAX else f"...{text[-_SHOWN_CHARS_MAX:]}"
 
 
 def walk(root: Path, is_excluded: Callable[[bytes], bool] | None = None) -> Iterator[TreeItem]:
@@ -224,10 +231,20 @@ def attributes_of(handle: str) -> list[Attribute]:
     The list is empty if the file system does not support them, or if the pod removes one while they are read.
     """
     try:
-        names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != _SELINUX_ATTRIBUTE)
+        names = sorted(os.fsencode(name) for name in os.listxattr(handle) if name != SELINUX_ATTRIBUTE)
         return [Attribute(name=name, value=os.getxattr(handle, name)) for name in names]
     except OSError as error:
         if error.errno not in (errno.ENOTSUP, errno.ENODATA):
+            raise
+        return []
+
+
+def attribute_names(safe_path: bytes) -> list[bytes]:
+    """Lists the extended attributes of a file, or of a symbolic link itself."""
+    try:
+        return [*map(os.fsencode, os.listxattr(safe_path, follow_symlinks=False))]
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
             raise
         return []
 

@@ -126,13 +126,14 @@ def _run_restic(
     if command.verb == CopyCommand.BACK_UP:
         source = home.existing(command.source)
         return restic.back_up(source, work, frames, home.disk_budget, copy_policy(command, pause))
-    with restic.recovered(work, frames, home.disk_budget) as files, home.locked():
+    result = CopyResult()
+    with restic.recovered(work, frames, home.disk_budget, result) as files, home.locked():
         if not files.is_dir():
             raise OrchestraError("the restic snapshot has a file instead of a folder")
         home.drop_draft()
         files.rename(home.draft)
         home.commit_draft(command.target)
-    return CopyResult()
+    return result
 
 
 def _send(command: CopyCommand, home: VolumeHome, frames: FrameStream, pause: Pause) -> CopyResult:

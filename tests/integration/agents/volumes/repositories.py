@@ -51,7 +51,8 @@ class Repository:
         return self._run(command, home, Access.APPEND, pause, on_request)
 
     def recover(self, home):
-        self._run(CopyCommand(verb="RECOVER", target="restored"), home, Access.READ, None, None)
+        command = CopyCommand(verb="RECOVER", target="restored")
+        self.inexact = self._run(command, home, Access.READ, None, None).unreadable
         return home / "restored"
 
     def _run(self, command, home, access, pause, on_request):

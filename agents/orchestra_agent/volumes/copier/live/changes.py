@@ -34,7 +34,9 @@ _VERSION: Final = struct.Struct(">QQq?")
 _INODE: Final = slice(8)
 _SIZE: Final = slice(8, 16)
 _IS_LINKED: Final = -1
-_UNREADABLE: Final = (errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.EBADMSG)
+_UNREADABLE: Final = (
+    errno.EACCES, errno.EPERM, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.EBADMSG, errno.ELOOP,
+)  # fmt: skip
 
 
 def file_system_of(path: Path) -> tuple[str, str]:
@@ -157,6 +159,22 @@ class ChangeTracker:
                 inode, size, _, _ = _VERSION.unpack(version)
                 if name and not is_copied(path, inode if self._is_local else None, size):
                     self._pending.add(path)
+
+    def report_binary_attribute_names(self) -> None:
+        """Reports each path next that has an extended attribute whose name is not UTF-8."""
+        for folder, files in self._index.items():
+            with tree.errors_with_path(folder), tree.opened_below(self._root_fd, folder) as fd:
+                if fd is None:
+                    continue
+                prefix = f"{tree.handle_of(fd)}/".encode()
+                for name in files:
+                    try:
+                        attributes = tree.attribute_names(prefix + name)
+                    except OSError:
+                        # The file is gone or unreadable, which the other steps notice.
+                        continue
+                    if any(each.decode(errors="replace").encode() != each for each in attributes):
+                        self._pending.add(os.path.join(folder, name) if name else folder)
 
     def take_changes(self) -> list[bytes]:
         """Returns the paths that may have changed since the last call, in the order of `tree.walk`.
@@ -330,6 +348,8 @@ class ChangeTracker:
             if names is None:
                 self._watches.add(tree.handle_of(fd), folder)
                 names = os.listdir(tree.handle_of(fd).encode()) + ([] if folder else [b""])
+                if names and folder.count(b"/") + 1 >= tree.DEPTH_MAX:
+                    raise OSError(errno.ELOOP, f"directories are nested more than {tree.DEPTH_MAX} deep")
             for name in names:
                 if self._policy.is_excluded(prefix + name):
                     continue

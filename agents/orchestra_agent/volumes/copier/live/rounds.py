@@ -16,7 +16,7 @@ from orchestra_agent.volumes.copier.live import reflinks
 from orchestra_agent.volumes.copier.live.changes import ChangeTracker, is_settled
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy, Pause
 from orchestra_agent.volumes.copier.pause import PauseFailed
-from orchestra_agent.volumes.copier.tree import TreeItem, errors_with_path, opened
+from orchestra_agent.volumes.copier.tree import TreeItem, errors_with_path, opened, shown_path
 
 # The rounds before the pause end early once one is short, or takes more than this share of the one before.
 _ROUNDS_MAX: Final = 4
@@ -56,7 +56,7 @@ def catch_up(copy: Copy, tracker: ChangeTracker, policy: CopyPolicy) -> CopyResu
         tracker.report_missing(copy.is_copied)
     result = _run_rounds(copy, tracker, policy)
     if paths := sorted(tracker.unreadable):
-        names = ", ".join(f"./{path.decode(errors='replace')[-200:]}" for path in paths[:3])
+        names = ", ".join(map(shown_path, paths[:3]))
         more = f" and {len(paths) - 3} more" if len(paths) > 3 else ""
         result.unreadable = f"{names}{more} could not be read"
     return result
