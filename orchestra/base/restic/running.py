@@ -29,6 +29,8 @@ _CHECK_SECONDS: Final = 0.1
 # disk can still be backed up.
 _MEMORY: Final = "/dev/shm"
 _MEMORY_BYTES_MIN: Final = 128 << 20
+# Each connection holds a file in memory, and `restic prune` needs two. `handle` may wait out an outage.
+_CONNECTION_FLAGS: Final = ("--option=rest.connections=2", "--stuck-request-timeout=24h")
 
 _Result = TypeVar("_Result")
 
@@ -144,7 +146,7 @@ class Restic:
         # Secrets go into the environment, because other users can read a command line.
         environment = {name: os.environ[name] for name in _INHERITED if name in os.environ}
         environment.update(RESTIC_REPOSITORY=address, RESTIC_PASSWORD=password)
-        # The smallest size, in MiB. A file is held in memory, and must pass a slow link within 5 minutes.
+        # The smallest size, in MiB. A file is held in memory, and is sent again whole if its upload fails.
         environment["RESTIC_PACK_SIZE"] = "4"
         if self.on_line:
             environment["RESTIC_PROGRESS_FPS"] = "1"
@@ -157,8 +159,7 @@ class Restic:
         cache = (f"--cache-dir={self.cache}", "--cleanup-cache") if self.cache else ("--no-cache",)
         pipe = subprocess.PIPE
         return subprocess.Popen(
-            # Each connection holds a file in memory, and `restic prune` needs two.
-            [self.program, *arguments, *cache, "--option=rest.connections=2"],
+            [self.program, *arguments, *cache, *_CONNECTION_FLAGS],
             stdin=pipe,
             stdout=pipe,
             stderr=pipe,

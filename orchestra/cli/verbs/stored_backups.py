@@ -24,7 +24,7 @@ from orchestra.master.backups.restoring.files import (
     volumes_of,
 )
 from orchestra.master.backups.restoring.request import Restore, RestoreRequest
-from orchestra.master.backups.settings import Location
+from orchestra.master.backups.settings import BucketAddress, Location
 
 _REPEATED_FLAGS = ("to-namespace", "to", "storage-class", "key-file")
 _VOLUME_COLUMNS = ("SERIES", "TAKEN", "NAMESPACE", "CLAIM", "SIZE")
@@ -55,6 +55,13 @@ def restore_of(session: Session) -> Restore:
     return Restore(session.client, request, session)
 
 
+def _location(session: Session, text: str) -> Location:
+    location = location_of(text, session.options)
+    if isinstance(location, BucketAddress):
+        location.line.on_wait = lambda why: session.warn(why or "the bucket answers again")
+    return location
+
+
 def _time_text(backup: Backup) -> str:
     return f"{datetime.fromtimestamp(backup.taken, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
@@ -63,7 +70,7 @@ async def print_backups(session: Session, output_format: str) -> None:
     """Prints the backups at the location that the user has named. An empty `output_format` means a table."""
     if len(session.arguments) != 1:
         raise UsageError("exactly one FOLDER or s3://BUCKET/FOLDER is required: the backups' destination")
-    location = location_of(session.arguments[0], session.options)
+    location = _location(session, session.arguments[0])
     items: list[dict[str, object]] = []
     rows = []
     async with open_destination(location) as storage:
@@ -137,7 +144,7 @@ async def stored_backup(
     name = ""
     if is_file:
         text, _, name = text.rpartition("/")
-    location = location_of(text, session.options)
+    location = _location(session, text)
     if must_be_named and not name:
         raise UsageError(f"all masters need the same backup: name one of `orchestra snapshot list {text}`")
     name = name or await _choose_backup(session, location, text)

@@ -138,11 +138,9 @@ class Collector:
             raise
         except (OrchestraError, OSError) as error:
             entries.note_failure(source, str(error) or "no answer in time", int(time.time()))
-            has_progressed = self._uploaded > uploaded + _PROGRESS_BYTES
-            source.has_unindexed_data |= has_progressed
             if limit.expired():
                 source.timeouts += 1
-                source.is_unfinished = has_progressed
+                source.is_unfinished = self._uploaded > uploaded + _PROGRESS_BYTES
                 too_long = f"it took more than {human_duration(int(time.monotonic() - began))}"
                 source.error = "its upload takes longer, and goes on" if source.is_unfinished else too_long
             return False

@@ -31,8 +31,8 @@ class BackupDestination(Protocol):
         """Returns the size of each file by name, without the files in subfolders."""
         ...
 
-    async def put(self, name: str, source: Path) -> None:
-        """Stores a file durably and atomically."""
+    async def put(self, name: str, source: Path) -> bool:
+        """Stores a file durably and atomically. Returns whether its checksum is confirmed."""
         ...
 
     async def get(self, name: str, target: Path) -> None: ...
@@ -55,8 +55,8 @@ class BackupDestination(Protocol):
         """Returns a part of a file, or None if it does not exist. A length of 0 means all up to the end."""
         ...
 
-    async def write(self, name: str, content: bytes) -> None:
-        """Stores a file durably and atomically."""
+    async def write(self, name: str, content: bytes) -> bool:
+        """Like `put`, from memory."""
         ...
 
 
@@ -79,7 +79,7 @@ class LocalFolder:
                     found[path.name] = path.stat().st_size
         return found
 
-    async def put(self, name: str, source: Path) -> None:
+    async def put(self, name: str, source: Path) -> bool:
         """Copies a file into the folder under a temporary name, syncs it, and renames it."""
         # A master that was killed may have left partial files. Several clusters may share the folder, so
         # remove only this cluster's. `name` is orchestra-ID-TIMESTAMP, and each cluster has its own ID.
@@ -87,10 +87,12 @@ class LocalFolder:
             leftover.unlink(missing_ok=True)
         with source.open("rb") as reader:
             self._store(name, iter(lambda: reader.read(_CHUNK_BYTES), b""))
+        return False
 
-    async def write(self, name: str, content: bytes) -> None:
+    async def write(self, name: str, content: bytes) -> bool:
         """Stores a file, and creates its folders."""
         await in_thread(self._store, name, [content])
+        return False
 
     def _store(self, name: str, chunks: Iterable[bytes]) -> None:
         disk = SystemDisk()
@@ -165,6 +167,16 @@ class LocalFolder:
             return None
 
 
+async def write_verified(destination: BackupDestination, name: str, content: bytes) -> int:
+    """Stores a file, and reads it back unless its checksum is confirmed. Returns how many bytes were read."""
+    if await destination.write(name, content):
+        return 0
+    if await destination.read(name) != content:
+        await destination.delete(name)
+        raise OrchestraError(f"{name} was damaged when it was read back, and is deleted")
+    return len(content)
+
+
 def _drop_from_page_cache(descriptor: int) -> None:
     """Makes the next read come from the disk, as verifying a backup requires."""
     if hasattr(os, "posix_fadvise"):
@@ -184,7 +196,7 @@ async def open_destination(location: Location, *, create: bool = False) -> Async
                 SystemDisk().make_directory(location)
             yield LocalFolder(location)
         else:
-            from orchestra.master.backups.s3 import open_bucket
+            from orchestra.master.backups.s3.bucket import open_bucket
 
             async with open_bucket(location) as bucket:
                 yield bucket

@@ -5,3 +5,7 @@ from orchestra.base.errors import OrchestraError
 
 class DestinationUnavailable(OrchestraError):
     """The S3 service has not answered, or has reported a failure of its own. Another attempt may work."""
+
+
+class NoAnswer(DestinationUnavailable):
+    """Nothing has answered as S3 does, which may also mean that the address is wrong."""

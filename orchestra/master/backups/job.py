@@ -107,6 +107,11 @@ class BackupJob:
     # Only compare the ledger with the destination. `file` does not exist then.
     is_survey: bool = False
 
+    @property
+    def is_tried_out(self) -> bool:
+        """Whether `orchestra backup enable` has found the location working."""
+        return self.restic is not None and bool(self.restic.password)
+
 
 @dataclass(frozen=True, slots=True)
 class BackupOutcome:

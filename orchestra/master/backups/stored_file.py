@@ -27,6 +27,7 @@ from orchestra.store.replication.backups.backup import BackupInfo, check_backup
 # The names of all items of `restic/layout.py` begin with this.
 _PUBLIC_PREFIX: Final = "restic"
 _SUMMARY_ITEM: Final = "summary"
+_END_BYTES: Final = 64 << 10
 
 
 class Summary(NamedTuple):
@@ -36,8 +37,8 @@ class Summary(NamedTuple):
     contents: Contents
 
 
-async def store_file(destination: BackupDestination, job: BackupJob) -> int:
-    """Stores `job.file`, and returns its size in the destination. Raises: OrchestraError.
+async def store_file(destination: BackupDestination, job: BackupJob) -> bool:
+    """Stores `job.file`. Returns whether the destination has confirmed its checksum. Raises: OrchestraError.
 
     `job.file` may be encrypted afterwards, until `read_back` replaces it.
     """
@@ -47,13 +48,17 @@ async def store_file(destination: BackupDestination, job: BackupJob) -> int:
             encryption.encrypt_in_place(job.file, password, secret_keys, _public_items(job.file))
         except OSError as error:
             raise disk_failure(job.file, error) from error
-    await destination.put(job.backup.name, job.file)
-    return job.file.stat().st_size
+    return await destination.put(job.backup.name, job.file)
 
 
-async def read_back(destination: BackupDestination, name: str, job: BackupJob) -> None:
-    """Downloads a stored backup to `job.file`, decrypts it, and verifies it. Raises: OrchestraError."""
-    await destination.get(name, job.file)
+async def read_back(destination: BackupDestination, name: str, job: BackupJob, *, only_end: bool) -> None:
+    """Downloads a stored backup to `job.file`, decrypts it, and verifies it. Raises: OrchestraError.
+
+    With `only_end`, `job.file` is what was just stored, and stands in for the download if both end alike.
+    """
+    offset = max(job.file.stat().st_size - _END_BYTES, 0)
+    if not only_end or await destination.read(name, offset) != SystemDisk().read(job.file, offset):
+        await destination.get(name, job.file)
     try:
         if encryption.is_encrypted(job.file):
             key = encryption.file_key(job.file, *_password_and_keys(job))

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import copy
 import os
 import pickle
 import sys
@@ -19,6 +20,8 @@ from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.job import BackupJob, BackupOutcome, ProbeJob, Traffic
 from orchestra.master.backups.ledger import entries, retention
+from orchestra.master.backups.s3.line import Line
+from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, StoredBackup
@@ -34,6 +37,9 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
     """
     ledger = Ledger(series=job.backup.series)
     ledger.MergeFrom(job.ledger)
+    if isinstance(job.location, BucketAddress):
+        on_activity = _showing_waits(job.location.line, on_activity)
+        job.location.line.is_proven = ledger.destination.location == str(job.location) or job.is_tried_out
     on_activity(Activity(step="checking the destination"))
     place = survey.locate(job, ledger)
     async with open_destination(job.location, create=True) as destination:
@@ -49,6 +55,7 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         # If an interrupted attempt has stored a backup for this time, that one is verified instead.
         retries = {each.taken for each in ledger.backups if each.taken != each.round}
         backup = plan.stored_for(job.due, job.backup, (each for each in stored if each.taken not in retries))
+        is_confirmed = False
         if backup is None:
             if not await _add_data(job, ledger, destination, restic, on_activity):
                 return BackupOutcome(job.backup, traffic=traffic, ledger=ledger, is_stored=False)
@@ -56,9 +63,10 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
             # The disk may have been unmounted meanwhile.
             survey.locate(job, ledger)
             # The file is stored last, so that a backup is listed only once all its data is in place.
-            backup = replace(job.backup, size=await store_file(destination, job))
+            is_confirmed = await store_file(destination, job)
+            backup = replace(job.backup, size=job.file.stat().st_size)
         on_activity(Activity(step="restoring the backup on trial"))
-        await read_back(destination, backup.name, job)
+        await read_back(destination, backup.name, job, only_end=is_confirmed)
         undecryptable = await restore_on_trial(job.file, job.key_file, job.file.with_name("restored"))
         contents = contents_of(job.file)
         _enter(job, ledger, backup)
@@ -81,6 +89,28 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         traffic=traffic,
         ledger=ledger,
     )
+
+
+def _showing_waits(line: Line, on_activity: Callable[[Activity], None]) -> Callable[[Activity], None]:
+    """Returns a replacement of `on_activity`, whose steps also tell why they wait for the bucket."""
+    current = Activity()
+    reason = ""
+
+    def show(activity: Activity) -> None:
+        nonlocal current
+        current = activity
+        shown = copy.copy(activity)
+        if reason:
+            shown.step += f", {reason}"
+        on_activity(shown)
+
+    def on_wait(why: str) -> None:
+        nonlocal reason
+        reason = why
+        show(current)
+
+    line.on_wait = on_wait
+    return show
 
 
 async def _add_data(

@@ -88,7 +88,7 @@ async def test_a_node_only_adds_to_its_own_repository(where):
         with pytest.raises(OrchestraError, match="not allowed"):
             await ask(reader, "POST", f"/data/{new}", b"new")
         await ask(node, "POST", f"/data/{new}", b"new")
-        assert await place.sizes_below("mine") == before | {f"data/{new[:2]}/{new}": 3}
+        assert await place.sizes_below("mine") == before | {f"data/{new[:2]}/{new}": 3, "unfinished": 64}
         assert await place.folders("mine/data") == [new[:2]]
 
 
@@ -170,7 +170,7 @@ async def test_backups_outlast_a_full_destination_a_stale_lock_and_lost_data(fol
             # The leader dies while the node's restic runs. That restic must end, or it would block the volume.
             (data / "large").write_bytes(bytes(range(256)) * (256 << 10))
             # Otherwise the first lock would be the master's, for indexing the failed upload.
-            backups.ledger.sources[0].has_unindexed_data = False
+            (repository / "unfinished").unlink()
             interrupted = asyncio.create_task(backups.take(site, DAYS[1] + 1, keep=1))
             await until(lambda: list(repository.glob("locks/*")) or interrupted.done())
             interrupted.cancel()

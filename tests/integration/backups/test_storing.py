@@ -20,7 +20,7 @@ from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.layout import volumes_folder
 from orchestra.master.backups.restic.saving import ResticBackup
-from orchestra.master.backups.s3 import PART_BYTES
+from orchestra.master.backups.s3.bucket import PART_BYTES
 from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.worker import run_job
 from orchestra.objects.schedules import parse_schedule

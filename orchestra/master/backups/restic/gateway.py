@@ -3,6 +3,9 @@
 A node is not trusted: it can add to its own volume's repository, but can neither delete nor change a file
 there, and cannot name any other repository. In restic's format, the name of each file but `config` is the
 SHA-256 of its content, so the gateway can verify an upload without the password.
+
+While a backup runs, the repository has the file UNFINISHED, which lists that backup's locks. If it is still
+there later, those locks are dead, and the index may lack packs that were uploaded.
 """
 
 import asyncio
@@ -15,14 +18,12 @@ from http import HTTPStatus
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import BackupDestination
-from orchestra.master.backups.errors import DestinationUnavailable
+from orchestra.master.backups.destinations import BackupDestination, write_verified
 from orchestra.master.backups.job import Traffic
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 
+UNFINISHED: Final = "unfinished"
 _PATH: Final = re.compile(r"/(?:config|(?P<type>data|index|keys|locks|snapshots)/(?P<name>[0-9a-f]{64})?)")
-# The pauses before the second and the later attempts of a request that the S3 service has not answered.
-_RETRY_SECONDS: Final = (1, 4, 15)
 # restic holds one lock, and a second while it renews that.
 _LOCKS_MAX: Final = 16
 # The gateway keeps locks in memory. restic's have about 200 bytes.
@@ -37,7 +38,7 @@ class Access(Enum):
 
     # Everything but changing `config` and the keys. This is for restic on the leading master.
     FULL = auto()
-    # Reading, and adding data and snapshots. This is for a node's backup.
+    # Reading, and adding data and snapshots. This is for a backup.
     APPEND = auto()
     # Only reading. Locks stay in memory, so that a restore works with read-only credentials.
     READ = auto()
@@ -80,17 +81,9 @@ class Gateway:
             await self._uploads[0]
             self._uploads.popleft()
         if not is_deferred:
-            return await self._handle_with_retries(request)
-        self._uploads.append(asyncio.create_task(self._handle_with_retries(request)))
+            return await self._carry_out(request)
+        self._uploads.append(asyncio.create_task(self._carry_out(request)))
         return RestResponse(status=HTTPStatus.OK)
-
-    async def _handle_with_retries(self, request: RestRequest) -> RestResponse:
-        for seconds in _RETRY_SECONDS:
-            try:
-                return await self._handle_once(request)
-            except DestinationUnavailable:
-                await asyncio.sleep(seconds)
-        return await self._handle_once(request)
 
     async def release_locks(self) -> None:
         """Ends the uploads and removes the locks of a killed restic. Raises: OrchestraError, OSError."""
@@ -99,8 +92,10 @@ class Gateway:
         await asyncio.gather(*self._uploads, return_exceptions=True)
         for name in list(self._locks):
             await self._delete("locks", name)
+        if self.new_snapshot and self._access is Access.APPEND:
+            await self._destination.delete(f"{self._path}/{UNFINISHED}")
 
-    async def _handle_once(self, request: RestRequest) -> RestResponse:
+    async def _carry_out(self, request: RestRequest) -> RestResponse:
         method = request.method
         match = _PATH.fullmatch(request.path)
         if match is None:
@@ -175,7 +170,6 @@ class Gateway:
         )
 
     async def _write(self, file_type: str, name: str, content: bytes) -> None:
-        """Stores a file, and reads it back."""
         path = self._file(file_type, name)
         if (await asyncio.to_thread(hashlib.sha256, content)).hexdigest() != name:
             raise OrchestraError(f"restic has sent {path} with the wrong content")
@@ -184,14 +178,14 @@ class Gateway:
             self._locks[name] = content
         if self._access is Access.READ:
             return
-        await self._destination.write(path, content)
+        if file_type != "locks":
+            read_back_bytes = await write_verified(self._destination, path, content)
+            self._traffic.from_destination += read_back_bytes
+        else:
+            if self._access is Access.APPEND:
+                await self._destination.write(f"{self._path}/{UNFINISHED}", "\n".join(self._locks).encode())
+            await self._destination.write(path, content)
         self._traffic.to_destination += len(content)
-        if file_type == "locks":
-            return
-        self._traffic.from_destination += len(content)
-        if await self._destination.read(path) != content:
-            await self._destination.delete(path)
-            raise OrchestraError(f"{path} was damaged when it was read back, and is deleted")
         if file_type == "snapshots":
             self.new_snapshot = name
 

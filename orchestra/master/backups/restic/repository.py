@@ -7,6 +7,7 @@ only in memory.
 
 import asyncio
 import contextlib
+import re
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -22,9 +23,9 @@ from orchestra.base.restic.config import new_config
 from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
 from orchestra.base.restic.locating import require_restic
 from orchestra.base.restic.running import Restic, ResticFailed
-from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.destinations import BackupDestination, write_verified
 from orchestra.master.backups.job import Traffic
-from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.master.backups.restic.gateway import UNFINISHED, Access, Gateway
 from orchestra.master.backups.restic.layout import DUMP_FILE, SnapshotReference
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult
@@ -80,12 +81,7 @@ class Repository:
             await self.write_verified(name, content)
 
     async def write_verified(self, name: str, content: bytes) -> None:
-        """Stores a file of the repository, and reads it back."""
-        path = f"{self.path}/{name}"
-        await self.destination.write(path, content)
-        if await self.destination.read(path) != content:
-            await self.destination.delete(path)
-            raise OrchestraError(f"{path} was damaged when it was read back, and is deleted")
+        await write_verified(self.destination, f"{self.path}/{name}", content)
 
     async def key_files(self) -> dict[str, bytes]:
         """Returns the stored key files, by their paths in the destination."""
@@ -126,6 +122,17 @@ class Repository:
         """Runs a restic command that only reads, and returns its output. It ignores all locks."""
         return await self._run(Access.READ, [*arguments, "--no-lock"])
 
+    async def repair_index(self, *, only_if_interrupted: bool) -> None:
+        """Makes the index list exactly the stored packs, so that the next backup uploads only the rest."""
+        unfinished = f"{self.path}/{UNFINISHED}"
+        dead_locks = await self.destination.read(unfinished)
+        if dead_locks is None and only_if_interrupted:
+            return
+        for name in re.findall(rb"[0-9a-f]{64}", dead_locks or b""):
+            await self.destination.delete(f"{self.path}/locks/{name.decode()}")
+        await self.run(["repair", "index", "--quiet"])
+        await self.destination.delete(unfinished)
+
     async def back_up_on_node(
         self, client: "Client", target: VolumeInput, task: ResticTask, on_progress: OnProgress | None = None
     ) -> tuple[str, CopyResult]:
@@ -157,7 +164,7 @@ class Repository:
         taken = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(task.time))
         labels = f"--host={task.host}", f"--tag={task.tag}", f"--time={taken}"
         arguments = ["backup", "--quiet", "--stdin", f"--stdin-filename={DUMP_FILE}", *labels]
-        gateway, password = await self._gateway(Access.FULL)
+        gateway, password = await self._gateway(Access.APPEND)
         async with _for_thread(chunks) as stdin:
             await self._run_with(gateway, password, arguments, stdin)
         if not gateway.new_snapshot:

@@ -114,10 +114,7 @@ class ResticBackup:
             if not data.node or not is_ready(await client.get(NODE, "", data.node)):
                 raise OrchestraError("its node is not ready")
             await scrubbing.set_damaged_files_aside(repository, source)
-        if is_healing or source.has_unindexed_data:
-            # restic uploads exactly what its index lacks.
-            await repository.run(["repair", "index", "--quiet"])
-            source.has_unindexed_data = False
+        await repository.repair_index(only_if_interrupted=not is_healing)
         snapshot, result = await save_source(repository, client, data, backup, on_progress)
         if is_healing and result.unreadable:
             # restic reports the files that it had to store again like those that it could not read.

@@ -12,28 +12,31 @@ from collections.abc import Mapping
 from typing import Final
 
 from orchestra.base.restic import FILE_BYTES_MAX
+from orchestra.master.backups.destinations import LocalFolder
 from orchestra.master.backups.restic.repository import Repository
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.pb.ledger_v1_pb2 import Source
 
 # All files are read once in this time, as far as the limits for one repository and backup allow.
 _CYCLE_SECONDS: Final = 30 * 86400
-_BYTES_MIN: Final = 16 << 20
+# A small repository is read more often, as far as that costs next to nothing.
+_FOLDER_BYTES_MIN: Final = 16 << 20
+_BUCKET_BYTES_MIN: Final = 16 << 10
 _BYTES_MAX: Final = 8 << 30
 _SECONDS_MAX: Final = 15 * 60
 _DAMAGED_FILES_MAX: Final = 100
 _FILE: Final = re.compile(r"(data/[0-9a-f]{2}|index|snapshots)/[0-9a-f]{64}")
 
 
-def next_share(sizes: Mapping[str, int], after: str, elapsed_seconds: int) -> list[str]:
+def next_share(sizes: Mapping[str, int], after: str, elapsed_seconds: int, bytes_min: int = 0) -> list[str]:
     """Returns the files to read, when the last share ended `elapsed_seconds` ago with the file `after`."""
-    budget = min(max(sum(sizes.values()) * elapsed_seconds // _CYCLE_SECONDS, _BYTES_MIN), _BYTES_MAX)
+    budget = min(max(sum(sizes.values()) * elapsed_seconds // _CYCLE_SECONDS, bytes_min), _BYTES_MAX)
     share = []
     for name in sorted(sizes, key=lambda name: (name <= after, name)):
-        if budget <= 0:
+        budget -= sizes[name]
+        if budget < 0:
             break
         share.append(name)
-        budget -= sizes[name]
     return share
 
 
@@ -44,14 +47,19 @@ async def scrub(repository: Repository, source: Source, now: int) -> None:
     sizes = {name: size for name, size in listed.items() if _FILE.fullmatch(name) and size <= FILE_BYTES_MAX}
     suspects = set(source.damage.files)
     deadline = time.monotonic() + _SECONDS_MAX
-    for name in next_share(sizes, source.scrubbed_file, now - (source.scrubbed or now)):
+    since = max(source.scrubbed or now, now - _CYCLE_SECONDS)
+    bytes_min = _FOLDER_BYTES_MIN if isinstance(repository.destination, LocalFolder) else _BUCKET_BYTES_MIN
+    read_bytes = 0
+    for name in next_share(sizes, source.scrubbed_file, now - since, bytes_min):
         if time.monotonic() > deadline or len(suspects) >= _DAMAGED_FILES_MAX:
             break
         # A suspect is read a second time below, in case the fault was in the transfer.
         if await _is_damaged(repository, name):
             suspects.add(name)
         source.scrubbed_file = name
-    source.scrubbed = now
+        read_bytes += sizes[name]
+    # What is left of the budget adds up, until it suffices for the next file.
+    source.scrubbed = min(now, since + _CYCLE_SECONDS * read_bytes // max(sum(sizes.values()), 1))
     if source.error:
         # One damaged index makes every command fail.
         suspects.update(name for name in sizes if not name.startswith("data/"))
