@@ -29,6 +29,14 @@ MOVED_NAMES = {
         "save_config": "orchestra.client.context_writing",
     },
     "orchestra.client.logins": {"login_client": "orchestra.cli.sign_in.login"},
+    "orchestra.client.waiting.draining": {
+        **dict.fromkeys(
+            ("DAEMONS", "UNMANAGED", "LOCAL_DATA", "drain_blocker", "drain_blocker_lines"),
+            "orchestra.objects.workloads.drain_blockers",
+        ),
+        "objection": "orchestra.objects.workloads.drain_blockers:drain_blocker",
+        "refused": "orchestra.objects.workloads.drain_blockers:drain_blocker_lines",
+    },
     "orchestra.objects.findings.cluster": {"version_findings": "orchestra.hosts.doctor.versions"},
     "orchestra.control.controllers.framework.settings": {"NS_PER_MS": "orchestra.base.units"},
     "orchestra.hosts.local.readiness": {

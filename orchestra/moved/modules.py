@@ -282,6 +282,8 @@ MOVED = {
     "orchestra.control.controllers.load_balancers": "orchestra.control.controllers.network.load_balancers",
     "orchestra.control.controllers.mirroring": "orchestra.control.controllers.network.endpoints_mirroring",
     "orchestra.control.controllers.namespaces": "orchestra.control.controllers.garbage_collection.namespaces",
+    "orchestra.control.controllers.node.plans.reboots": "orchestra.control.controllers.maintenance.plans.reboots",  # noqa: E501
+    "orchestra.control.controllers.node.reboots": "orchestra.control.controllers.maintenance.reboots",
     "orchestra.control.controllers.node_health": "orchestra.control.controllers.node.health",
     "orchestra.control.controllers.nodes": "orchestra.control.controllers.node.lifecycle",
     "orchestra.control.controllers.plans.autoscaling": "orchestra.control.controllers.autoscaling.plans",
@@ -350,7 +352,7 @@ MOVED = {
     "orchestra.control.controllers.plans.pod_garbage": (
         "orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector"
     ),
-    "orchestra.control.controllers.plans.reboots": "orchestra.control.controllers.node.plans.reboots",
+    "orchestra.control.controllers.plans.reboots": "orchestra.control.controllers.maintenance.plans.reboots",
     "orchestra.control.controllers.plans.reclaiming": "orchestra.control.controllers.storage.plans.volumes",
     "orchestra.control.controllers.plans.replicas": (
         "orchestra.control.controllers.workloads.plans.replica_sets"
@@ -384,7 +386,7 @@ MOVED = {
         "orchestra.control.controllers.policy.admission_policy_status"
     ),
     "orchestra.control.controllers.quotas": "orchestra.control.controllers.policy.resource_quotas",
-    "orchestra.control.controllers.reboots": "orchestra.control.controllers.node.reboots",
+    "orchestra.control.controllers.reboots": "orchestra.control.controllers.maintenance.reboots",
     "orchestra.control.controllers.replicas": "orchestra.control.controllers.workloads.replica_sets",
     "orchestra.control.controllers.roles": "orchestra.control.controllers.auth.roles",
     "orchestra.control.controllers.runner": "orchestra.control.controllers.framework.runner",
@@ -542,7 +544,7 @@ MOVED = {
     "orchestra.controllers.plans.pod_garbage": (
         "orchestra.control.controllers.garbage_collection.plans.pod_garbage_collector"
     ),
-    "orchestra.controllers.plans.reboots": "orchestra.control.controllers.node.plans.reboots",
+    "orchestra.controllers.plans.reboots": "orchestra.control.controllers.maintenance.plans.reboots",
     "orchestra.controllers.plans.reclaiming": "orchestra.control.controllers.storage.plans.volumes",
     "orchestra.controllers.plans.replicas": "orchestra.control.controllers.workloads.plans.replica_sets",
     "orchestra.controllers.plans.revisions": (
@@ -564,7 +566,7 @@ MOVED = {
         "orchestra.control.controllers.garbage_collection.pod_garbage_collector"
     ),
     "orchestra.controllers.quotas": "orchestra.control.controllers.policy.resource_quotas",
-    "orchestra.controllers.reboots": "orchestra.control.controllers.node.reboots",
+    "orchestra.controllers.reboots": "orchestra.control.controllers.maintenance.reboots",
     "orchestra.controllers.replicas": "orchestra.control.controllers.workloads.replica_sets",
     "orchestra.controllers.roles": "orchestra.control.controllers.auth.roles",
     "orchestra.controllers.runner": "orchestra.control.controllers.framework.runner",

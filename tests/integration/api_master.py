@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import cache
 
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -11,7 +12,13 @@ from orchestra.api.grpc.server import ApiServer
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.maintenance.drains import Drainer
+from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver
+from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.events import EventRecorder
@@ -64,6 +71,16 @@ async def serving(
     server.serve_agents(AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms))
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
+
+    @cache
+    def drainer() -> Drainer:
+        settings, loads = ControllerSettings(), PodLoads(objects.clock)
+        context = ControllerContext(
+            objects, informers, liveness, recorder.for_component, objects.clock, settings, loads
+        )
+        return Drainer(context, VolumeObserver(context, why_unplaced), why_unplaced)
+
+    tasks.append(asyncio.create_task(server.drains.lead(drainer)))
     try:
         async with Client(f"127.0.0.1:{port}", deadline_seconds=DEADLINE_SECONDS) as client:
             yield Master(store, objects, informers, liveness, recorder, server, port, client)

@@ -14,6 +14,7 @@ from orchestra.store.mvcc.model import Put, Txn
 from tests.integration import test_agent
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.shell import Shell
+from tests.unit.objects.workloads import node as ready_node
 from tests.waiting import until
 
 
@@ -37,6 +38,7 @@ async def test_drain(shell: Shell) -> None:
     node = core.Node()
     node.metadata.name = "n1"
     await shell.master.client.create(node)
+    await shell.master.client.create(ready_node("n2"))
     await pod("lone", owned=False)
     await pod("data", data=True)
     await pod("static", owned=False, static=True)

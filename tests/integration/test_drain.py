@@ -59,6 +59,7 @@ async def test_no_grace_period_gets_past_fencing(shell: Shell) -> None:
 
 async def test_a_replacement_that_never_comes_hangs_no_script(shell: Shell) -> None:
     client = shell.master.client
+    await client.create(samples.node("n1"))
     owner = await client.create(replica_set("web", 2))
     last = pod_from_template(owner)
     last.spec.nodeName = "n1"
@@ -108,3 +109,20 @@ async def test_eviction_is_a_right_of_its_own(tmp_path) -> None:
         await master.good("create rolebinding evict --role evict --user drainer")
         last, removed = await master.client(await master.user("drainer", "")).evict("default", "p")
         assert (last.metadata.name, last.HasField("spec"), removed) == ("p", False, True)
+
+
+async def test_a_drain_evicts_only_what_its_caller_may(tmp_path) -> None:
+    async with secure_master(tmp_path) as master:
+        await master.owner.create(samples.node("n1"))
+        await master.owner.create(message(pod("p", nodeName="n1")))
+        client = master.client(await master.user("drainer", ""))
+        for verb, resource in (("get", "nodes"), ("list", "pods"), ("create", "pods/eviction")):
+            with pytest.raises(Forbidden, match=resource):
+                await drain(client, "n1", DrainOptions(force=True, grace_seconds=0), print, print)
+            assert not is_deleting(await master.owner.get(POD, "default", "p"))
+            await master.good(f"create clusterrole {verb} --verb {verb} --resource {resource}")
+            await master.good(f"create clusterrolebinding {verb} --clusterrole {verb} --user drainer")
+        with pytest.raises(Forbidden, match="cannot delete"):
+            await drain(client, "n1", DrainOptions(force=True, disable_eviction=True), print, print)
+        await drain(client, "n1", DrainOptions(force=True, grace_seconds=0), print, print)
+        assert not (await master.owner.list(POD, "default")).items

@@ -94,6 +94,8 @@ async def test_the_doctor_mentions_mirrors_only_if_a_claim_needs_them(shell: She
 async def test_a_drain_waits_for_the_second_copy_and_then_for_the_handover(shell: Shell) -> None:
     client = shell.master.client
     await create_volume(shell, RESYNCING)
+    for name in "ab":
+        shell.master.liveness.connected(name, "", 0)
     pod = pod_from_template(await client.create(replica_set("db", 1)))
     pod.spec.nodeName = "a"
     mount_claim(pod)
@@ -103,11 +105,12 @@ async def test_a_drain_waits_for_the_second_copy_and_then_for_the_handover(shell
         draining = group.create_task(
             drain(client, "a", DrainOptions(grace_seconds=0), said.append, said.append)
         )
-        await until(lambda: said)
-        assert said == [f"waiting, because claim default/data is not redundant: {RESYNCING}"]
+        await until(
+            lambda: f"waiting for a mirrored volume: claim default/data is not redundant: {RESYNCING}" in said
+        )
         assert (await client.list(POD, "default")).items
         await change(shell)
-        await until(lambda: said[-1], "waiting until claim default/data moves to node b".__eq__)
+        await until(lambda: said[-1].startswith("waiting for the move to b of claim default/data"))
         assert not draining.done()
         await change(shell, primary="b")
     assert not [line for line in said if "Warning" in line]

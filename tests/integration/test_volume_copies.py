@@ -225,4 +225,6 @@ async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data
         await db.writes_on(there)
         out = io.StringIO()
         assert await run(["drain", there, "--server", cluster.server, PATIENT_COMMAND], out=out, err=out) == 0
-        assert (db.home(here) / "copy/runs").read_text() == (data / "runs").read_text(), out.getvalue()
+        await db.writes_on(here)
+        await db.until(lambda copies: copies.replica and copies.replica.node == there)
+        assert (db.home(here) / "data/late").read_text() == "never copied"

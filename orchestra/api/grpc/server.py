@@ -28,6 +28,7 @@ from orchestra.api.grpc.objects import ObjectsService
 from orchestra.api.grpc.sites import SITES, SitesService
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.api.grpc.vpn import VPN, VpnService
+from orchestra.api.requests.drains import DRAINS, DrainsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.message_limits import with_value_limit
@@ -129,6 +130,8 @@ class ApiServer:
         add(BACKUP_LEDGER, self.backup_ledger)
         self.sites = SitesService(self._agents, self._forwarding)
         add(SITES, self.sites)
+        self.drains = DrainsService(self._forwarding)
+        add(DRAINS, self.drains)
         self.faults = FaultsService(objects, self._agents, self._forwarding, info, members)
         add(FAULTS, self.faults)
         add(FAULT_HOLDERS, self.faults)

@@ -67,6 +67,7 @@ def rest_api(
     add_monitoring(routes, objects, server.usage, server.pod_streams)
     add_insight(routes, server.insight, server.sites)
     _add_compose(routes, objects, server)
+    _add_drains(routes, server)
     return api
 
 
@@ -123,3 +124,13 @@ def _add_compose(routes: Routes, objects: ObjectStore, server: ApiServer) -> Non
     routes.add_non_resource("/compose/v1/plan", plan, checks_rights=True, is_posted=True)
     # A pull can take longer than the deadline of an ordinary request.
     routes.add_non_resource("/compose/v1/image", image, checks_rights=True, is_posted=True, is_stream=True)
+
+
+def _add_drains(routes: Routes, server: ApiServer) -> None:
+    """Adds the gRPC method Drains.Step as JSON, for the dashboard."""
+
+    async def step(call: RestCall) -> HttpResponse:
+        progress = await server.drains.step_as_json(await call.read_body())
+        return HttpResponse(200, (("content-type", "application/json"),), progress)
+
+    routes.add_non_resource("/drains/v1/step", step, checks_rights=True, is_posted=True)

@@ -1,6 +1,6 @@
 """Implements `orchestra drain`, which cordons nodes and evicts their pods, for maintenance.
 
-It works like `kubectl drain`, and also waits until the evicted pods' replacements are ready on other nodes.
+It works like `kubectl drain`, and also waits for the pods' volumes and replacements.
 """
 
 from orchestra.base.units import NS_PER_SECOND
@@ -62,7 +62,8 @@ COMMANDS = (
     Command(
         "drain",
         "Prepare a node for maintenance: mark it as unschedulable, evict its pods as fast as their "
-        "disruption budgets allow, and wait until their replacements are ready on other nodes. "
+        "disruption budgets allow, and wait until their volumes have moved and their replacements are ready. "
+        "The machine can then be switched off. The applications that cannot move are named first. "
         "orchestra uncordon makes the node schedulable again.",
         "NODE... [options]",
         (

@@ -232,7 +232,7 @@ COMMANDS = (
                 "node reboot",
                 "Drain a node, reboot its machine, uncordon it, and wait until its workloads are back. The "
                 "masters do that for one node at a time, and continue even if you interrupt this command. "
-                "Data in emptyDir volumes is deleted.",
+                "Pods that cannot move or would lose files stay, and start again after the boot.",
                 "(NODE... | --all | -l SELECTOR) [options]",
                 (
                     Flag("all", "Reboot all nodes.", type="bool"),
@@ -244,7 +244,7 @@ COMMANDS = (
                     ),
                     Flag(
                         "force",
-                        "Also delete pods without a controller, which are not replaced, and do not wait for "
+                        "Also end pods without a controller that would not start again, and do not wait for "
                         "the missing second node of a mirrored volume. With --cancel: also "
                         "stop waiting for a machine that has not come back yet.",
                         type="bool",

@@ -4,7 +4,9 @@ Most return an `Exchange`, a bidirectional byte stream that is opened with `asyn
 """
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
+from orchestra.aio.rpc.services import stub
 from orchestra.base.errors import NotSupported
 from orchestra.client.connection import Connection
 from orchestra.client.exchange import Exchange
@@ -13,6 +15,9 @@ from orchestra.client.streams import LogStream
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta, policy
 from orchestra.pb import streams_v1_pb2 as streams
+
+if TYPE_CHECKING:
+    from orchestra.pb.drains_v1_pb2 import DrainProgress, DrainRequest
 
 
 class PodCalls:
@@ -49,6 +54,19 @@ class PodCalls:
             lambda stubs: stubs.objects.Evict, request, write=True, timeout=timeout
         )
         return answer.object.pod, answer.removed
+
+    async def drain_step(self, request: "DrainRequest", *, timeout: float | None = None) -> "DrainProgress":
+        """Takes one step of a drain (see drains_v1.proto). Raises: NotSupported with masters up to 0.7.0."""
+        from orchestra.pb import drains_v1_pb2
+
+        service = drains_v1_pb2.DESCRIPTOR.services_by_name["Drains"]
+        progress: DrainProgress = await self._connection.unary(
+            lambda endpoint: stub(endpoint.channel, service, endpoint.metadata).Step,
+            request,
+            write=True,
+            timeout=timeout,
+        )
+        return progress
 
     def exec(
         self,

@@ -177,6 +177,7 @@ class SyncClient(SyncObjectCalls):
 
     # calls/pods.py
     evict = blocking(Client.evict)
+    drain_step = blocking(Client.drain_step)
     send_signal = blocking(Client.send_signal)
     deleted_pods = blocking(Client.deleted_pods)
     exec = returning(SyncExchange, Client.exec)

@@ -21,7 +21,7 @@ from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
 from orchestra.control.controllers.published_ports.reports import PortReports
 from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.control.controllers.storage import volume_copies
-from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
+from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver, WhyUnplaced
 from orchestra.control.home.tracker import Home
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
@@ -67,6 +67,8 @@ class ControllerGroup:
         self.authority = authority
         self.run_commands = run_commands
         self.why_unplaced = why_unplaced
+        # That of the volume copy controller, once it is declared.
+        self.volume_observer: VolumeObserver | None = None
         self.nodes = NodeLifecycleReconciler(context)
         self.apis = AggregatedApis(context)
         self.published_ports = PortReports()

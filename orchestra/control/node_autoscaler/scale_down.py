@@ -14,7 +14,7 @@ from functools import cached_property
 from typing import Final
 
 from orchestra.base.steps import Steps
-from orchestra.control.controllers.node.plans.reboots import choose_evictions
+from orchestra.control.controllers.maintenance.plans.drains import choose_evictions
 from orchestra.control.controllers.plans.pods import is_deleting
 from orchestra.control.node_autoscaler.model import ClusterModel, ScalingInput, ScalingPlan
 from orchestra.control.node_autoscaler.shapes import NodeShape, shape_name

@@ -1,11 +1,13 @@
-"""Connects the reboot controller and the rebalancer to the master's settings, its peers and the hub."""
+"""Connects drains, reboots and the rebalancer to the master's settings, its peers and the hub."""
 
 import asyncio
 from collections.abc import Callable, Sequence
 
 from orchestra.aio.actor import Actor
 from orchestra.control.controllers.framework.runner import Controller
-from orchestra.control.controllers.node.reboots import RebootsReconciler
+from orchestra.control.controllers.maintenance.drains import Drainer
+from orchestra.control.controllers.maintenance.reboots import RebootsReconciler
+from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver
 from orchestra.control.scheduling.rebalancer import Rebalancer
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
@@ -23,8 +25,16 @@ def rebalancer(settings: Callable[[], MaintenanceSettings], plane: ControlPlane)
     return Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
 
 
+def create_drainer(plane: ControlPlane) -> Drainer:
+    controllers = plane.controllers
+    context = controllers.context
+    # A control plane that cannot copy volumes has no controller for that.
+    volumes = controllers.volume_observer or VolumeObserver(context, controllers.why_unplaced)
+    return Drainer(context, volumes, controllers.why_unplaced)
+
+
 def reboots_controller(
-    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane
+    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane, drainer: Drainer
 ) -> Actor:
     """Creates the controller at the start of a term. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
@@ -55,6 +65,6 @@ def reboots_controller(
         return settings().auto_reboot and (window is None or window.is_open(now))
 
     reconciler = RebootsReconciler(
-        plane.controllers.context, master_liveness, send_reboot, allows_auto_reboot
+        plane.controllers.context, drainer, master_liveness, send_reboot, allows_auto_reboot
     )
     return Controller("reboot", reconciler, workers=1)

@@ -180,6 +180,7 @@ def _storage(group: ControllerGroup) -> None:
         return
     locks = CommandLocks(group.run_commands)
     copies = volume_copies.VolumeCopiesReconciler(context, locks.run, group.why_unplaced)
+    group.volume_observer = copies.observer
     group.add(Controller("volume-copies", copies, volume_copies.WORKERS))
     snapshots_or_clones = (
         first_use()

@@ -17,7 +17,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.leader.api_endpoints import MasterEndpoints
 from orchestra.master.leader.component_metrics.services import MetricsServices
-from orchestra.master.leader.maintenance import rebalancer, reboots_controller
+from orchestra.master.leader.maintenance import create_drainer, rebalancer, reboots_controller
 from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import host_of
@@ -79,7 +79,12 @@ class MasterServices:
         supervisor.cancel("history-copy")
         backend.lead(supervisor, plane.recorder, parts.server.backups)
         start("encryption", parts.secrets.keep_encrypted)
-        start("controller/reboot", reboots_controller(backend, lambda: parts.live.value.maintenance, plane))
+        drainer = create_drainer(plane)
+        start("drains", partial(parts.server.drains.lead, lambda: drainer))
+        start(
+            "controller/reboot",
+            reboots_controller(backend, lambda: parts.live.value.maintenance, plane, drainer),
+        )
         start("rebalancer", rebalancer(lambda: parts.live.value.maintenance, plane).run)
         if (autoscaler_settings := parts.live.value.maintenance.node_autoscaler) is not None:
 

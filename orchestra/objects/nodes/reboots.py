@@ -42,7 +42,7 @@ class Reboot:
     since: int = 0
     # What the reboot waits for, or why it ended.
     message: str = ""
-    # Whether the drain may also evict pods that have no controller.
+    # Whether it may end pods that would not start again, and take down a mirror that is not redundant.
     force: bool = False
     # True if the reboot controller created this record, and False if a user's command did.
     automatic: bool = False
@@ -55,12 +55,24 @@ class Reboot:
     # How many pods were ready before the drain, by the uid of each workload. The stage RETURNING waits for
     # these numbers. For a DaemonSet, only the pod on this node counts.
     ready: dict[str, int] = field(default_factory=dict)
+    # As in `DrainState`, during the stage DRAINING.
+    claims: list[str] = field(default_factory=list)
+    empty_since: int = 0
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
         """Returns a copy that has entered `stage` at `now`. Only DRAINING and REBOOTING keep the cordon."""
         cordoned = self.cordoned and stage in (DRAINING, REBOOTING)
         ready = {} if stage in ENDED else self.ready
-        return replace(self, stage=stage, since=now, message=message, cordoned=cordoned, ready=ready)
+        return replace(
+            self,
+            stage=stage,
+            since=now,
+            message=message,
+            cordoned=cordoned,
+            ready=ready,
+            claims=[],
+            empty_since=0,
+        )
 
 
 def reboot_of(node: core.Node) -> Reboot | None:
@@ -81,7 +93,14 @@ def reboot_of(node: core.Node) -> Reboot | None:
     values = {name: found.get(name, default) for name, default in empty.items()}
     if any(type(values[name]) is not type(default) for name, default in empty.items()):
         return damaged
-    return Reboot(**values) if all(type(each) is int for each in values["ready"].values()) else damaged
+    has_counts = all(type(each) is int for each in values["ready"].values())
+    has_claims = all(type(each) is str and "/" in each for each in values["claims"])
+    return Reboot(**values) if has_counts and has_claims else damaged
+
+
+def is_rebooting(node: core.Node) -> bool:
+    reboot = reboot_of(node)
+    return reboot is not None and reboot.stage == REBOOTING
 
 
 def write_reboot(node: core.Node, reboot: Reboot) -> None:

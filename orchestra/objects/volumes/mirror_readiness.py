@@ -5,7 +5,6 @@ Only a volume's primary has to wait for redundancy, since a volume that loses it
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
@@ -13,9 +12,6 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.mirrors import Mirror
 from orchestra.pb import core, storage
-
-# How long to wait for a handover. It takes seconds, unless the volume's pods do not fit on its peer.
-HANDOVER_SECONDS: Final = 60
 
 
 def claim_text(volume: storage.PersistentVolume) -> str:
@@ -84,27 +80,6 @@ def why_wait(all_volumes: Iterable[storage.PersistentVolume], node: str, nodes: 
     """Returns a message about a volume for whose redundancy `node` should stay up, or "" if there is none."""
     at_risk = volumes_at_risk(all_volumes, node, nodes)
     return next((message for message, volume in at_risk.items() if is_recovering(volume, nodes)), "")
-
-
-def awaited_handover(
-    all_volumes: Iterable[storage.PersistentVolume],
-    node: str,
-    nodes: Sequence[core.Node],
-    pods: Iterable[core.Pod],
-) -> str:
-    """Returns a message about a volume that is about to leave a drained node, or "" if there is none.
-
-    `pods` are pods that have to run elsewhere. A volume is handed over to its peer only for such pods.
-    """
-    claims = {(pod.metadata.namespace, name) for pod in pods for name in volumes.claim_names(pod)}
-    for volume in mirrored_volumes(all_volumes):
-        claim = volume.spec.claimRef
-        if volumes.node_of(volume) != node or (claim.namespace, claim.name) not in claims:
-            continue
-        peer = _ready_node(record_of(volume).peer, nodes)
-        if peer is not None and not peer.spec.unschedulable and not mirrors.why_not_redundant(volume):
-            return f"{claim_text(volume)} moves to node {peer.metadata.name}"
-    return ""
 
 
 def has_only_current_copy(volume: storage.PersistentVolume, node: str) -> bool:

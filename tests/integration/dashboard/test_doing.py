@@ -244,7 +244,7 @@ async def test_a_node_is_cordoned_and_drained_within_budgets(browser):
         await expect(button(dialog, "Drain")).to_be_disabled()
         await dialog.get_by_label("Evict the marked pods too").check()
         await button(dialog, "Drain").click()
-        await expect(dialog.get_by_text("Waits for its disruption budget")).to_be_visible()
+        await expect(dialog.get_by_text("budget web needs 4 healthy pods").first).to_be_visible()
         await site.run("""patch pdb/web -p '{"spec":{"minAvailable":3}}'""")
         await expect(dialog).to_contain_text("The node is drained.")
         pods = await until(lambda: site.client.list(POD, "default"))

@@ -162,6 +162,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
             Attributes("list", kind.group, kind.plural) for kind in _EXTENSIONS
         ],
     },
+    # The handler checks the rights, which include one for each pod that it evicts.
+    "drains.v1.Drains": {"Step": any_user},
     # An invited machine can reach every node and pod.
     "sites.v1.Sites": {
         "Status": requires_right(READ_MESH),

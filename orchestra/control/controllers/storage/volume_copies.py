@@ -92,9 +92,9 @@ class VolumeCopiesReconciler:
         self._run_commands = run_commands
         self._writes: OwnWrites[str] = OwnWrites(context.objects)
         self._recorder = context.recorder("volume-copies")
-        self._observer = VolumeObserver(context, why_unplaced)
-        self._memories = self._observer.memories
-        self.informers = (*self._observer.caches.informers, self._observer.nodes)
+        self.observer = VolumeObserver(context, why_unplaced)
+        self._memories = self.observer.memories
+        self.informers = (*self.observer.caches.informers, self.observer.nodes)
         self._pods, _claims, self._volumes, classes, nodes = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
@@ -121,7 +121,7 @@ class VolumeCopiesReconciler:
             # The plans of the volumes that share pods with this one depend on its record.
             for volume in (old, new):
                 if volume is not None:
-                    _pods, others = self._observer.group_members(volume)
+                    _pods, others = self.observer.group_members(volume)
                     self._notify(*(each.metadata.name for each in others))
 
     def _class_changed(self, old: object, new: object) -> None:
@@ -137,10 +137,14 @@ class VolumeCopiesReconciler:
         pod = latest(old, new)
         was_running = old is not None and bool(old.spec.nodeName) and not is_finished(old)
         has_ended = was_running and (new is None or is_finished(new))
-        for volume in self._observer.volumes_of(pod, volumes.claim_names(pod)):
+        for volume in self.observer.volumes_of(pod, volumes.claim_names(pod)):
             if memory := self._memories.get(volume.metadata.name):
                 if has_ended and pod.spec.nodeName == volumes.node_of(volume):
                     memory.pod_ended_ns = self._context.clock.monotonic_ns()
+                    node = self.observer.nodes.get("", pod.spec.nodeName)
+                    if node is not None and node.spec.unschedulable:
+                        # A drain waits for the final copy, which a running pod no longer disturbs.
+                        memory.failures.pop(replicas.FAILURE_KEY, None)
                 self._notify(volume.metadata.name)
 
     async def _reconcile_status(self, key: str, observed: VolumeObserved) -> ReconcileResult:
@@ -161,7 +165,7 @@ class VolumeCopiesReconciler:
         if any(stored.get(name, "") != value for name, value in wanted.items()):
             volume = await self._writes.mutate(key, observed.volume, change)
             if why and why != stored.get(NO_FAILOVER):
-                subject = self._observer.claim(volume) or volume
+                subject = self.observer.claim(volume) or volume
                 self._recorder.record(subject, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
         if not why or observed.is_connected(observed.node):
             return DONE
@@ -174,7 +178,7 @@ class VolumeCopiesReconciler:
         """Takes one step, which may be a long copy."""
         await self._writes.wait_until_cached(key, self._volumes, self._pods)
         name = key.removesuffix(_STATUS_KEY_SUFFIX)
-        observed = self._observer.observe(self._volumes.get("", name))
+        observed = self.observer.observe(self._volumes.get("", name))
         # If a volume that shares a pod with this one is being moved, this one has to move too.
         if observed is None or not (
             observed.is_replicated
@@ -243,7 +247,7 @@ class VolumeCopiesReconciler:
 
         is_replication = run.failure_key == replicas.FAILURE_KEY
         if is_replication:
-            self._observer.running_replications += 1
+            self.observer.running_replications += 1
         try:
             await first_of(work(), until_outdated())
         except ApiError as error:
@@ -266,7 +270,7 @@ class VolumeCopiesReconciler:
                 memory.full_nodes.add(replica_node)
         finally:
             if is_replication:
-                self._observer.running_replications -= 1
+                self.observer.running_replications -= 1
 
     async def _write(self, observed: VolumeObserved, write: Write) -> None:
         """Stores a changed record, and records its events. Raises: Conflict if the volume has changed."""
@@ -296,4 +300,4 @@ class VolumeCopiesReconciler:
             memory.failures.pop(replicas.FAILURE_KEY, None)
         for event in write.events:
             log.info(event.message, volume=name)
-            self._recorder.record(self._observer.claim(volume) or volume, *event)
+            self._recorder.record(self.observer.claim(volume) or volume, *event)

@@ -1,1 +1,1 @@
-"""Pure functions, without I/O, for the node controllers: conditions, taints, evictions and reboots."""
+"""Pure functions, without I/O, for the node controllers: conditions, taints and evictions."""

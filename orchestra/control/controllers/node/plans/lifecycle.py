@@ -25,6 +25,7 @@ from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines,
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished, is_ready
 from orchestra.objects.nodes.disk_failure import disk_failure
 from orchestra.objects.nodes.out_of_service import is_out_of_service
+from orchestra.objects.nodes.reboots import is_rebooting
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, is_fenced, needs_lease, needs_long_lease, safe_after_ns
 from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off, is_marked_node_lost
@@ -348,6 +349,9 @@ def _replaceable(observed: NodeObserved, now_ns: int) -> list[tuple[int, core.Po
 
 def _evictions(observed: NodeObserved, now_ns: int) -> list[tuple[int, Eviction]]:
     """Returns the present and future evictions, each with the time at which it is due."""
+    if is_rebooting(observed.node) and not is_out_of_service(observed.node):
+        # The drain has left these pods here on purpose. A reboot that takes too long fails, which ends this.
+        return []
     if observed.agent is AgentState.SHUTTING_DOWN:
         if observed.shutdown is None:
             return []

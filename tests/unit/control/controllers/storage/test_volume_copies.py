@@ -16,6 +16,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.control.controllers.maintenance.drains import Drainer
 from orchestra.control.controllers.storage.volume_copies import VolumeCopiesReconciler
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects import volumes
@@ -63,7 +64,9 @@ class Site:
             ControllerSettings(),
             PodLoads(self.clock),
         )
-        controller = Controller("copies", VolumeCopiesReconciler(context, self.obey, why_unplaced), 24)
+        copies = VolumeCopiesReconciler(context, self.obey, why_unplaced)
+        controller = Controller("copies", copies, 24)
+        self.drainer = Drainer(context, copies.observer, why_unplaced)
         self.leader.start("informers", informers.run)
         self.leader.start("copies", controller.run)
         for node in up:

@@ -45,7 +45,7 @@ def plan(observed: VolumeObserved) -> CopyStep:
     node, _ = _target(observed)
     if not node:
         return Wait()
-    members = _members_on_same_node(observed)
+    members = members_on_same_node(observed)
     # A lost node may only be cut off, and still run the pods. By this time, the node has been lost for the
     # `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop the pods that have
     # the annotation `orchestra.dev/at-most-one: "true"`.
@@ -85,7 +85,7 @@ def why_no_failover(observed: VolumeObserved) -> str:
     if not observed.is_connected(observed.node) and _needs_failover(observed):
         return _target(observed)[1]
     return next(
-        (_why_stuck(observed, each) for each in _members_on_same_node(observed) if not each.is_replicated), ""
+        (_why_stuck(observed, each) for each in members_on_same_node(observed) if not each.is_replicated), ""
     )
 
 
@@ -119,7 +119,7 @@ def _replica_node(observed: VolumeObserved) -> str:
     return replica.node if replica else ""
 
 
-def _members_on_same_node(observed: VolumeObserved) -> list[VolumeObserved]:
+def members_on_same_node(observed: VolumeObserved) -> list[VolumeObserved]:
     """Returns the volume, and all others of its group that are on its node and not leaving it."""
     return [
         observed,
@@ -127,14 +127,21 @@ def _members_on_same_node(observed: VolumeObserved) -> list[VolumeObserved]:
     ]
 
 
-def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
-    """Returns why `member`, a volume of the group on the lost node, cannot fail over, or ""."""
-    namespace, name = claim_of(member.volume)
-    node = _replica_node(member)
+def why_tied(member: VolumeObserved) -> str:
+    """Returns why a volume of the group never leaves its node by itself, or ""."""
     if not member.is_replicated:
         return f"its pods also need {member.claim}, whose class is not replicated"
     if links.sharing_claims(member.volume):
         return f"claims in other namespaces share the files of {member.claim}"
+    return ""
+
+
+def _why_stuck(observed: VolumeObserved, member: VolumeObserved) -> str:
+    """Returns why `member`, a volume of the group on the lost node, cannot fail over, or ""."""
+    namespace, name = claim_of(member.volume)
+    node = _replica_node(member)
+    if why := why_tied(member):
+        return why
     if not node:
         return f"{member.claim} has no replica yet"
     if replica_state(member) == OWED:
@@ -155,9 +162,14 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
 
     Every volume of the group gets the same result, even after some of them have already failed over.
     """
-    members = _members_on_same_node(observed)
+    members = members_on_same_node(observed)
     if why := next(filter(None, (_why_stuck(observed, each) for each in members)), ""):
         return "", why
+    return choose_node(observed)
+
+
+def choose_node(observed: VolumeObserved) -> tuple[str, str]:
+    """Returns another node for the volume's group and "", or else "" and the reason for none."""
     # The other nodes that volumes of the group are on already, or are being installed on.
     other_nodes = sorted(
         {_installing_node(each) or each.node for each in observed.group.others} - {observed.node}
@@ -169,10 +181,11 @@ def _target(observed: VolumeObserved) -> tuple[str, str]:
         )
     if other_nodes:
         return other_nodes[0], ""
-    replica_nodes = [_replica_node(each) for each in members]
+    replica_nodes = [_replica_node(each) for each in members_on_same_node(observed)]
     # Prefer the node that has most of the replicas.
     nodes = sorted(
-        observed.nodes(), key=lambda node: (-replica_nodes.count(node.metadata.name), node.metadata.name)
+        (node for node in observed.nodes() if node.metadata.name != observed.node),
+        key=lambda node: (-replica_nodes.count(node.metadata.name), node.metadata.name),
     )
     if fit := next((node for node in nodes if not observed.why_unfit(node)), None):
         return fit.metadata.name, ""

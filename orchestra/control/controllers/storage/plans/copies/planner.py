@@ -1,7 +1,7 @@
 """Plans the next step in copying the data of a PersistentVolume, which is stored on one node's disk.
 
-`plan` asks four planners for a step, in order of priority: for a failover, for the clean-up of outdated data
-on nodes, for a task, and for the periodic replication.
+`plan` asks five planners for a step, in order of priority: for a failover, for the clean-up of outdated data
+on nodes, for a task, for a handover, and for the periodic replication.
 
 Three rules keep the data safe:
 
@@ -10,7 +10,7 @@ Three rules keep the data safe:
 3. The old node removes its data only after that change.
 """
 
-from orchestra.control.controllers.storage.plans.copies import cleanup, failovers, replicas, tasks
+from orchestra.control.controllers.storage.plans.copies import cleanup, failovers, handovers, replicas, tasks
 from orchestra.control.controllers.storage.plans.copies.model import CopyStep, VolumeObserved, Wait
 from orchestra.objects import volumes
 from orchestra.objects.volumes import links
@@ -37,7 +37,7 @@ def _plan_task(observed: VolumeObserved) -> CopyStep:
 def plan(observed: VolumeObserved) -> CopyStep:
     """Returns the one step to take now. The caller carries it out, and then plans again."""
     wake_times_ns = []
-    for plan_part in (failovers.plan, cleanup.plan, _plan_task, replicas.plan_copy):
+    for plan_part in (failovers.plan, cleanup.plan, _plan_task, handovers.plan, replicas.plan_copy):
         step = plan_part(observed)
         if not isinstance(step, Wait):
             return step

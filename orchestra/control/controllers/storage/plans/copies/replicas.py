@@ -18,6 +18,7 @@ from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.control.controllers.storage.plans.copies.cleanup import failure_key_of
 from orchestra.control.controllers.storage.plans.copies.model import (
     RECONNECT_GRACE_NS,
     CopyStep,
@@ -27,6 +28,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Wait,
     Write,
 )
+from orchestra.objects import volumes
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED
 from orchestra.objects.volumes import copies as record
@@ -41,6 +43,9 @@ _ZONE: Final = "topology.kubernetes.io/zone"
 # Each pod that ends triggers a final copy. While other pods still use the volume, that copy starts no sooner
 # than this long after the previous one, unless the regular interval is shorter.
 _FINAL_COPY_INTERVAL_NS: Final = 3 * NS_PER_SECOND
+# A drain gives up after this many failures of the final copy, which take about 8 s.
+_FINAL_COPY_TRIES: Final = 5
+_FRESH_NS: Final = 30 * NS_PER_SECOND
 _LONG_PAUSE_SECONDS: Final = 15
 _REST_SECONDS_MAX: Final = 3600
 
@@ -98,10 +103,8 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
     is_ready = PROVIDED in annotations and HOLD not in annotations and observed.is_connected(observed.node)
     if not observed.is_replicated or copies.task or not is_ready:
         return Wait()
-    # `seconds_of` returns 0 for an invalid value.
-    for name in record.REPLICATED_PARAMETERS:
-        if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
-            return _report_problem(copies, f'{name} of its class must be a number above 0, such as "60"')
+    if why := _why_misconfigured(observed):
+        return _report_problem(copies, why)
     if step := _place_replica(observed, copies):
         return step
     node = copies.replica_node
@@ -126,6 +129,46 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         failure_key=FAILURE_KEY, commands=[commands], on_success=partial(_record_replica, observed, copies)
     )
     return observed.run_or_wait(step)
+
+
+def _why_misconfigured(observed: VolumeObserved) -> str:
+    # `seconds_of` returns 0 for an invalid value.
+    for name in record.REPLICATED_PARAMETERS:
+        if name in observed.parameters and not record.seconds_of(observed.parameters[name]):
+            return f'{name} of its class must be a number above 0, such as "60"'
+    return ""
+
+
+def final_copy_on(observed: VolumeObserved, node: str) -> Copy | None:
+    """Returns the replica if it is on this node, has just been made, and no pod has run since it began."""
+    replica = observed.copies().replica
+    # An older one may lack what somebody has written on the node itself.
+    is_fresh = observed.replicated_ns is not None and observed.now_ns - observed.replicated_ns < _FRESH_NS
+    is_final = is_fresh and replica_state(observed) == WHOLE
+    return replica if is_final and replica and replica.node == node else None
+
+
+def has_no_place(observed: VolumeObserved) -> bool:
+    """Whether the volume has no replica, and no other node may ever have one. It is like a local volume."""
+    others = (node for node in observed.nodes() if node.metadata.name != observed.node)
+    return observed.copies().replica is None and all(map(observed.why_ruled_out, others))
+
+
+def why_no_final_copy(observed: VolumeObserved) -> str:
+    """Returns why it is useless to wait for the final copy of a volume without a task, or ""."""
+    copies = observed.copies()
+    lost_ns = observed.lost_since_ns(observed.node)
+    if lost_ns is not None:
+        return "the node is not connected" if observed.now_ns > lost_ns + RECONNECT_GRACE_NS else ""
+    failures = observed.failures.get(FAILURE_KEY) or observed.failures.get(
+        failure_key_of(copies.replica_node)
+    )
+    if failures and failures.tries >= _FINAL_COPY_TRIES:
+        return failures.message
+    # Any other problem may date from the time when the pods still ran.
+    if copies.problem and _place_replica(observed, copies) == Wait():
+        return copies.problem
+    return _why_misconfigured(observed) or volumes.why_held(observed.volume)
 
 
 def _report_problem(copies: Copies, problem: str) -> CopyStep:

@@ -23,7 +23,7 @@ from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.control.controllers.storage.plans.copies import cleanup, move_groups
+from orchestra.control.controllers.storage.plans.copies import cleanup, move_groups, replicas
 from orchestra.control.controllers.storage.plans.copies.model import (
     RECONNECT_GRACE_NS,
     CopyStep,
@@ -41,6 +41,8 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copi
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
+# Begins the id of a move that `handovers` has started.
+HANDOVER_PREFIX: Final = "drain-"
 # A task fails after this many consecutive errors that an agent has reported.
 AGENT_ERRORS_MAX: Final = 3
 # It also fails after this many consecutive failures of any kind.
@@ -249,6 +251,9 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         return step
     if (task.verb, task.stage) == (record.RESTORE, record.STOPPING):
         return begin_install(copies, task)
+    if task.id.startswith(HANDOVER_PREFIX) and (replica := replicas.final_copy_on(observed, task.node)):
+        # Another copy would build on the draft, which is older, and so send the last changes again.
+        return _record_copy(observed, copies, task, CopyResult(checksum=replica.checksum))
     source = _source(observed, copies, task)
     target = _incoming_folder(task)
     if task.verb == record.SNAPSHOT:

@@ -2,10 +2,13 @@
 
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 
 import pytest
 
-from orchestra.control.controllers.node.plans.reboots import STAGE_SECONDS, RebootObserved, plan
+from orchestra.control.controllers.maintenance.plans.reboots import STAGE_SECONDS, RebootObserved, plan
+from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
+from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
 from orchestra.objects.nodes.maintenance_windows import parse_window
 from orchestra.objects.nodes.reboots import (
     ANNOTATION,
@@ -20,10 +23,13 @@ from orchestra.objects.nodes.reboots import (
     reboot_of,
     write_reboot,
 )
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.volumes import set_node
+from orchestra.objects.volumes.copies import REPLICATED_PARAMETERS
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.objects.workloads.replacements import Workload
-from tests.mirrored_volumes import RESYNCING, mirrored_volume, mount_claim, supporting_node
+from orchestra.pb import core, policy
+from tests.mirrored_volumes import RESYNCING, mirrored_volume, supporting_node
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 from tests.unit.objects.workloads import node, workload
 
@@ -39,8 +45,8 @@ def cluster(stage: str, places: str, **record) -> RebootObserved:
         nodes,
         lambda name: [pod for pod in pods if pod.spec.nodeName == name],
         {"web": Workload(owner, pods)}.get,
-        "daemon".__eq__,
-        3,
+        is_daemon_set="daemon".__eq__,
+        masters=3,
     )
 
 
@@ -86,9 +92,10 @@ def test_a_failure_halts_the_others() -> None:
 
 
 @pytest.mark.parametrize(("force", "first"), [(False, "b"), (True, "a")])
-def test_a_pod_without_a_controller_holds_up_its_node_only(force: bool, first: str) -> None:
+def test_a_pod_that_would_not_start_again_holds_up_its_node_only(force: bool, first: str) -> None:
     found = cluster(WAITING, "a", force=force)
     found.pods_on("a")[0].metadata.ClearField("ownerReferences")
+    found.pods_on("a")[0].spec.restartPolicy = "Never"
     assert [step.node.metadata.name for step in plan(found)] == [first]
 
 
@@ -118,15 +125,61 @@ def test_windows_on_a_sunday_at_one(window: str, is_open: bool) -> None:
     )
 
 
+def give_empty_dir(pod: core.Pod, medium: str = "") -> None:
+    pod.spec.volumes.add(name="scratch").volumeSource.emptyDir.medium = medium
+
+
+def give_folder(pod: core.Pod, path: str) -> None:
+    pod.spec.volumes.add(name="folder").volumeSource.hostPath.path = path
+    pod.spec.containers.add().volumeMounts.add(name="folder", mountPath="/data")
+
+
+@pytest.mark.parametrize(
+    ("change", "stays"),
+    [
+        (give_empty_dir, True),
+        (partial(give_empty_dir, medium="Memory"), False),
+        (partial(give_folder, path="/srv/photos"), True),
+        (partial(give_folder, path="/etc/localtime"), False),
+        (lambda pod: pod.metadata.annotations.update({DOCKER_OPTIONS: "{}"}), True),
+        (lambda pod: pod.metadata.ClearField("ownerReferences"), True),
+        (lambda pod: pod.spec.nodeSelector.update({"disk": "large"}), True),
+    ],
+)
+def test_a_pod_that_cannot_move_or_would_lose_files_stays(change, stays: bool) -> None:
+    found = replace(
+        cluster(DRAINING, "abb"), why_unplaced=lambda pod, node, present: why_unplaced([pod], node, present)
+    )
+    change(found.pods_on("a")[0])
+    (step,) = plan(found)
+    assert (step.reboot.stage, len(step.evict)) == ((REBOOTING, 0) if stays else (DRAINING, 1))
+
+
+@pytest.mark.parametrize(("allowed", "stage"), [(1, DRAINING), (2, REBOOTING)])
+def test_the_pods_that_stay_count_against_their_budget(allowed: int, stage: str) -> None:
+    budget = policy.PodDisruptionBudget(metadata={"namespace": "default", "name": "web"})
+    budget.spec.selector.SetInParent()
+    budget.status.disruptionsAllowed = allowed
+    found = replace(cluster(DRAINING, "aa"), budgets=lambda: [budget])
+    for pod in found.pods_on("a"):
+        give_empty_dir(pod)
+    (step,) = plan(found)
+    assert (step.reboot.stage, step.evict) == (stage, [] if stage == DRAINING else ())
+
+
 @pytest.mark.parametrize(
     ("standing", "now", "stage"),
-    [("owed", 10, DRAINING), ("ageing", 10, DRAINING), ("whole", 10, REBOOTING), ("owed", 1500, REBOOTING)],
+    [("owed", 10, DRAINING), ("whole", 10, REBOOTING), ("owed", 1500, REBOOTING)],
 )
 def test_a_reboot_waits_a_while_for_the_last_copy(standing: str, now: int, stage: str) -> None:
     volume = World().volume
     set_node(volume, "a")
     volume.metadata.annotations[REPLICA_STATE] = standing
-    (step,) = plan(replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume]))
+    found = replace(cluster(DRAINING, "bb"), now=now, volumes=lambda: [volume])
+    observed = VolumeObserved(
+        volume, [], lambda: found.nodes, lambda _: None, REPLICATED_PARAMETERS, 0, now, 0
+    )
+    (step,) = plan(replace(found, observe=lambda _: observed))
     assert step.reboot.stage == stage
 
 
@@ -148,13 +201,3 @@ def test_a_primary_waits_for_its_second_copy(why_degraded, is_peer_ready, force,
     (step,) = plan(replace(found, nodes=nodes, volumes=lambda: [mirrored_volume(why_degraded)]))
     assert step.reboot.stage == (WAITING if waits else DRAINING)
     assert step.reboot.message.startswith("claim default/data is not redundant: ") == waits
-
-
-@pytest.mark.parametrize(("now", "message"), [(10, "claim default/data moves to node b"), (100, "")])
-def test_a_drained_primary_waits_a_while_for_the_handover(now: int, message: str) -> None:
-    found = replace(cluster(DRAINING, "b?"), now=now, volumes=lambda: [mirrored_volume()])
-    for pod in found.workload("web").pods:
-        pod.metadata.namespace = "default"
-        mount_claim(pod)
-    (step,) = plan(found)
-    assert (step.reboot.stage, step.reboot.message) == (DRAINING if message else REBOOTING, message)

@@ -9,8 +9,7 @@ and the number of ready pods of each drained workload, are back at what they wer
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
-from functools import cache
+from dataclasses import fields, replace
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
@@ -24,28 +23,18 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
-from orchestra.control.controllers.node.plans.reboots import RebootObserved, RebootStep, plan
+from orchestra.control.controllers.maintenance.drains import Drainer
+from orchestra.control.controllers.maintenance.plans.reboots import RebootObserved, RebootStep, plan
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import (
-    DAEMON_SET,
-    NODE,
-    PERSISTENT_VOLUME,
-    POD,
-    REPLICA_SET,
-    REPLICATION_CONTROLLER,
-    STATEFUL_SET,
-    name_of,
-)
+from orchestra.objects.kinds import DAEMON_SET, NODE, POD, name_of
 from orchestra.objects.nodes.reboot_conditions import needs_reboot
 from orchestra.objects.nodes.reboots import ENDED, FAILED, Reboot, reboot_of, write_reboot
-from orchestra.objects.workloads.replacements import Workload
 from orchestra.pb import core
-from orchestra.store.informer import BY_CONTROLLER, BY_NODE
 from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 # The only queue key, because only one node reboots at a time.
 _ALL: Final[Key] = ("", "")
-# The index of workloads by their uid.
+# The index of DaemonSets by their uid.
 _BY_UID: Final = "reboot-uid"
 # Pods are evicted as through the eviction API, but with this message in their DisruptionTarget condition.
 _EVICTION_CAUSE: Final = replace(EVICTION_API_CAUSE, message="the node reboots")
@@ -70,13 +59,14 @@ class RebootsReconciler:
     def __init__(
         self,
         context: ControllerContext,
+        drainer: Drainer,
         master_liveness: Callable[[], Awaitable[tuple[int, Sequence[str]]]],
         send_reboot: Callable[[str, Reboot], None],
         is_in_window: Callable[[int], bool],
     ) -> None:
         self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
         self._objects = context.objects
-        self._clock = context.clock
+        self._drainer = drainer
         self._recorder = context.recorder("reboot-controller")
         self._writes: OwnWrites[Key] = OwnWrites(context.objects)
         self._master_liveness = master_liveness
@@ -86,16 +76,9 @@ class RebootsReconciler:
         self._nodes = informers.of(NODE)
         self._pods = informers.of(POD)
         self._daemon_sets = informers.of(DAEMON_SET)
-        self._volumes = informers.of(PERSISTENT_VOLUME)
-        self._owners = (
-            informers.of(REPLICA_SET),
-            informers.of(REPLICATION_CONTROLLER),
-            informers.of(STATEFUL_SET),
-        )
-        for informer in (self._daemon_sets, *self._owners):
-            informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
+        self._daemon_sets.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
         self._nodes.subscribe(self._node_changed, replays=False)
-        self.informers = (self._nodes, self._pods, self._volumes, self._daemon_sets, *self._owners)
+        self.informers = (self._daemon_sets, *drainer.informers)
 
     def all_keys(self) -> list[Key]:
         return [_ALL]
@@ -109,12 +92,7 @@ class RebootsReconciler:
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
         if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
-        # An earlier update or eviction that timed out may have been committed anyway, and the plan must see
-        # it. So bring the informers up to date. `check_guards` commits an empty transaction, which updates
-        # `store.revision`. It raises an error if this master no longer leads.
-        await self._objects.check_guards()
-        for informer in (self._nodes, self._pods):
-            await informer.wait_revision(self._objects.store.revision)
+        await self._drainer.catch_up()
         running_master_count, masters_down = await self._master_liveness()
         steps = plan(self._observe(running_master_count, masters_down))
         for step in steps:
@@ -122,25 +100,14 @@ class RebootsReconciler:
         return ReconcileResult(_ACTIVE_POLL_NS if steps else _IDLE_POLL_NS, _COOLDOWN_NS)
 
     def _observe(self, running_master_count: int, masters_down: Sequence[str]) -> RebootObserved:
-        now = self._clock.wall_ns() // NS_PER_SECOND
+        cluster = self._drainer.observe()
         return RebootObserved(
-            now=now,
-            nodes=self._nodes.list(),
-            pods_on=lambda node: self._pods.by_index(BY_NODE, node),
-            workload=cache(self._workload),
+            **{each.name: getattr(cluster, each.name) for each in fields(cluster)},
             is_daemon_set=lambda uid: bool(self._daemon_sets.by_index(_BY_UID, uid)),
             masters=running_master_count,
             masters_away=masters_down,
-            allows_automatic_reboots=self._is_in_window(now),
-            volumes=self._volumes.list,
+            allows_automatic_reboots=self._is_in_window(cluster.now),
         )
-
-    def _workload(self, uid: str) -> Workload | None:
-        """Returns the ReplicaSet, ReplicationController or StatefulSet of this uid, with its pods."""
-        for informer in self._owners:
-            for owner in informer.by_index(_BY_UID, uid):
-                return Workload(owner, self._pods.by_index(BY_CONTROLLER, uid))
-        return None
 
     async def _carry_out(self, step: RebootStep) -> None:
         """Evicts the pods, stores the record in the Node, and sends the reboot command if it is due."""

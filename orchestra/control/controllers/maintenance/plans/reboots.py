@@ -3,12 +3,13 @@
 Coordinated reboots are a feature of Orchestra that Kubernetes lacks. A pod is "healthy" if it is ready, has
 left the phase Pending, and is not terminating.
 
-A `Reboot` is a record in an annotation of the Node. With `force`, it may evict pods that have no controller,
+A `Reboot` is a record in an annotation of the Node. With `force`, it may end pods that would not start again,
 and take down a mirrored volume whose second node is away. A reboot passes through these stages, of which
 Draining, Rebooting and Returning are UNDER_WAY:
 
 - Waiting: requested, but another reboot or an obstacle delays it.
-- Draining: the node is cordoned, and its pods are evicted.
+- Draining: the node is cordoned, and drained of the pods that can move without losing files. The others
+  stay, and start again after the boot.
 - Rebooting: the agent is told to reboot the machine. This ends once the node is ready with a new boot id.
 - Returning: the node is uncordoned, and the plan waits until as many pods and masters run as before.
 - Done, Failed or Cancelled. A failed reboot blocks all others until a user repeats or cancels it.
@@ -18,6 +19,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
+from orchestra.control.controllers.maintenance.plans import drains, mobility
+from orchestra.control.controllers.maintenance.plans.model import (
+    ClusterObserved,
+    controller_uid,
+    lasting_claims,
+)
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
 from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages
@@ -25,10 +32,11 @@ from orchestra.objects.nodes.reboot_conditions import needs_reboot, reboot_failu
 from orchestra.objects.nodes.reboots import Reboot, reboot_of
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored_hash
-from orchestra.objects.policies.budgets import is_healthy
-from orchestra.objects.volumes.failover_readiness import awaited_copies, claim_of
-from orchestra.objects.workloads.replacements import Workload, is_daemon, owner_of
-from orchestra.pb import core, storage
+from orchestra.objects.policies.budgets import is_healthy, selected_pods
+from orchestra.objects.volumes import is_mirrored, mirror_readiness
+from orchestra.objects.workloads.replacements import Workload, is_daemon
+from orchestra.pb import core
+from orchestra.pb.drains_v1_pb2 import DrainState
 
 # A reboot fails if one of its stages takes longer than this.
 STAGE_SECONDS: Final = 30 * 60
@@ -43,17 +51,8 @@ SETTLE_SECONDS: Final = 3
 AUTOMATIC_PAUSE_SECONDS: Final = 6 * 3600
 
 
-@dataclass(frozen=True, slots=True)
-class RebootObserved:
-    """The state of the cluster that the plan reads."""
-
-    # The time, in seconds since the epoch.
-    now: int
-    nodes: Sequence[core.Node]
-    # Returns the pods on the node with a given name.
-    pods_on: Callable[[str], Sequence[core.Pod]]
-    # Returns a ReplicaSet, ReplicationController or StatefulSet with its pods, by its uid.
-    workload: Callable[[str], Workload | None]
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RebootObserved(ClusterObserved):
     # Returns whether a uid is that of an existing DaemonSet.
     is_daemon_set: Callable[[str], bool]
     # How many masters are running.
@@ -63,7 +62,6 @@ class RebootObserved:
     # Whether the time window for automatic reboots is open. In it, nodes whose package manager asks for a
     # reboot (`needs_reboot`) get one without a user's request.
     allows_automatic_reboots: bool = False
-    volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,20 +106,44 @@ def _is_automatic_reboot_due(node: core.Node, last: Reboot | None, now: int) -> 
     return is_pause_over and needs_reboot(node) and not node.spec.unschedulable
 
 
-def _controller_uid(pod: core.Pod) -> str:
-    """Returns the uid of the pod's controller, or "" if it has none."""
-    owner = owner_of(pod)
-    return owner.uid if owner else ""
-
-
-def _pods_to_drain(cluster: RebootObserved, node: core.Node) -> list[core.Pod]:
-    """Returns the pods that a drain evicts: all but finished pods, DaemonSet pods and mirror pods."""
+def _pods_of(cluster: ClusterObserved, node: core.Node) -> list[core.Pod]:
+    """Returns the node's pods, without finished pods, DaemonSet pods and mirror pods."""
     pods = cluster.pods_on(name_of(node))
-    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or _is_mirror_pod(pod))]
+    return [pod for pod in pods if not (is_finished(pod) or is_daemon(pod) or mirrored_hash(pod))]
 
 
-def _is_mirror_pod(pod: core.Pod) -> bool:
-    return bool(mirrored_hash(pod))
+def _staying_pods(cluster: ClusterObserved, pods: Sequence[core.Pod]) -> list[core.Pod]:
+    """Returns the pods that cannot move or would lose files, and those that a volume ties to one of them."""
+    running = [pod for pod in pods if not is_deleting(pod)]
+    # A mirrored volume would fail over during the boot anyway, and take its pods along.
+    uids = {
+        pod.metadata.uid
+        for pod in running
+        if mobility.would_lose_files(pod) and not _has_mirror(cluster, pod)
+    }
+    uids.update(mobility.immovable_pods(cluster, [pod for pod in running if pod.metadata.uid not in uids]))
+    for claim in {claim for pod in running if pod.metadata.uid in uids for claim in lasting_claims(pod)}:
+        volume = cluster.volume_of(claim)
+        if observed := volume and cluster.observe(volume):
+            uids.update(pod.metadata.uid for pod in observed.group.pods)
+    return [pod for pod in running if pod.metadata.uid in uids]
+
+
+def _has_mirror(cluster: ClusterObserved, pod: core.Pod) -> bool:
+    return any(map(is_mirrored, filter(None, map(cluster.volume_of, lasting_claims(pod)))))
+
+
+def _why_budget_forbids(cluster: ClusterObserved, staying: Sequence[core.Pod]) -> str:
+    """The pods that stay go down together, which their disruption budgets have to allow."""
+    for budget in cluster.budgets():
+        pods = [pod for pod in staying if pod.metadata.namespace == budget.metadata.namespace]
+        count = sum(map(is_healthy, selected_pods(budget, pods)))
+        if count > budget.status.disruptionsAllowed:
+            return (
+                f"budget {name_of(budget)} allows {budget.status.disruptionsAllowed} disruptions, and "
+                f"{count} of its pods cannot move or would lose files"
+            )
+    return ""
 
 
 def _why_unavailable(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
@@ -136,9 +158,9 @@ def _why_unavailable(cluster: RebootObserved, node: core.Node, reboot: Reboot) -
 def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
     """Returns why the node must not be drained or rebooted now, or "" if it may be."""
     if not reboot.force:
-        for pod in _pods_to_drain(cluster, node):
-            if not _controller_uid(pod) and not is_deleting(pod):
-                return f"pod {name_of(pod)} has no controller, and would be lost (use --force to override)"
+        for pod in _pods_of(cluster, node):
+            if not controller_uid(pod) and pod.spec.restartPolicy == "Never" and not is_deleting(pod):
+                return f"pod {name_of(pod)} would not start again (use --force to override)"
     return (
         why_cannot_reboot(node)
         or _why_unavailable(cluster, node, reboot)
@@ -148,8 +170,6 @@ def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
 
 def _why_mirror_waits(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
     """Returns a message if a mirrored volume needs the node until its second copy is back, or ""."""
-    from orchestra.objects.volumes import mirror_readiness
-
     at_risk = mirror_readiness.volumes_at_risk(cluster.volumes(), name_of(node), cluster.nodes)
     for message, volume in at_risk.items():
         if mirror_readiness.is_recovering(volume, cluster.nodes):
@@ -162,7 +182,7 @@ def _why_mirror_waits(cluster: RebootObserved, node: core.Node, reboot: Reboot) 
 def _ready_daemons(cluster: RebootObserved, node: core.Node) -> set[str]:
     """Returns the uids of the DaemonSets that have a healthy pod on the node."""
     return {
-        _controller_uid(pod) for pod in cluster.pods_on(name_of(node)) if is_daemon(pod) and is_healthy(pod)
+        controller_uid(pod) for pod in cluster.pods_on(name_of(node)) if is_daemon(pod) and is_healthy(pod)
     }
 
 
@@ -170,9 +190,7 @@ def _begin(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootSt
     """Starts the drain, and records the numbers of healthy pods and of masters that have to return."""
     # Of a DaemonSet, only this node's pod counts.
     ready = dict.fromkeys(sorted(_ready_daemons(cluster, node)), 1)
-    for pod in _pods_to_drain(cluster, node):
-        if workload := cluster.workload(_controller_uid(pod)):
-            ready[_controller_uid(pod)] = len(workload.ready)
+    ready.update(sorted(drains.begin(cluster, _pods_of(cluster, node)).ready.items()))
     begun = replace(
         reboot.at(stages.DRAINING, cluster.now),
         # Whether the cordon is the reboot's own, and not one that a user has set.
@@ -211,63 +229,27 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
         return RebootStep(node, reboot.at(stages.CANCELLED, cluster.now, "the window has closed"))
     if why := _obstacle(cluster, node, reboot):
         return RebootStep(node, replace(reboot, message=why))
-    # A pod that was created over a second after the drain began is not evicted. It has bypassed the cordon,
-    # for example with a toleration, so its replacement could land here too, and the drain would never end.
-    pods = [
-        p for p in _pods_to_drain(cluster, node) if p.metadata.creationTimestamp.seconds <= reboot.since + 1
+    pods = _pods_of(cluster, node)
+    staying = _staying_pods(cluster, pods)
+    state = DrainState(
+        began=reboot.since, ready=reboot.ready, claims=reboot.claims, empty_since=reboot.empty_since
+    )
+    drain = drains.plan(cluster, name_of(node), [pod for pod in pods if pod not in staying], state)
+    reboot = replace(reboot, claims=list(drain.state.claims), empty_since=drain.state.empty_since)
+    waits = drain.waits if cluster.now - reboot.since < LAST_COPY_SECONDS else drain.replacement_waits
+    reasons = [
+        *(
+            f"pod {name_of(pod)} has to wait: {why}"
+            for pod in pods
+            if (why := drain.held.get(pod.metadata.uid))
+        ),
+        *(f"waiting for {subject}: {why}" for subject, why in waits.items()),
+        "its pods are stopping" if drain.pods else _why_budget_forbids(cluster, staying),
     ]
-    evict, wait_reasons = choose_evictions(cluster.workload, pods)
-    wait_reasons += [
-        workload.pending_message
-        for workload in _degraded_workloads(cluster, reboot)
-        if workload.pending_message
-    ]
-    if pods or wait_reasons:
-        return RebootStep(
-            node, replace(reboot, message=wait_reasons[0] if wait_reasons else "its pods are stopping"), evict
-        )
-    if why := _awaited_handover(cluster, node, reboot):
-        return RebootStep(node, replace(reboot, message=why))
-    uncopied = awaited_copies(cluster.volumes(), name_of(node), cluster.pods_on(name_of(node)))
-    if uncopied and cluster.now - reboot.since < LAST_COPY_SECONDS:
-        claim_name = "/".join(claim_of(uncopied[0]))  # Its PersistentVolumeClaim, as NAMESPACE/NAME.
-        return RebootStep(node, replace(reboot, message=f"claim {claim_name} gets its last copy"))
+    if reasons[0]:
+        return RebootStep(node, replace(reboot, message=reasons[0]), drain.evict)
+    # A volume without its last copy does not fail over, so the drain's failures only make its pods wait.
     return RebootStep(node, reboot.at(stages.REBOOTING, cluster.now))
-
-
-def _awaited_handover(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
-    """Returns a message if a mirrored volume is moving to its other node for a replacement pod, or ""."""
-    from orchestra.objects.volumes import mirror_readiness
-
-    unscheduled = [
-        pod
-        for workload in _degraded_workloads(cluster, reboot)
-        for pod in workload.pods
-        if not pod.spec.nodeName
-        and cluster.now - pod.metadata.creationTimestamp.seconds < mirror_readiness.HANDOVER_SECONDS
-    ]
-    return mirror_readiness.awaited_handover(cluster.volumes(), name_of(node), cluster.nodes, unscheduled)
-
-
-def choose_evictions(
-    workload_of: Callable[[str], Workload | None], pods: Sequence[core.Pod]
-) -> tuple[list[core.Pod], list[str]]:
-    """Returns the pods to evict now, and the reasons why others have to wait.
-
-    At most one healthy pod of each workload is chosen, so that the workload's healthy pods are counted again
-    before its next eviction.
-    """
-    # A workload's healthy pods share one key, the workload's uid. Any other pod has its own uid as the key.
-    chosen: dict[str, core.Pod] = {}
-    wait_reasons = []
-    for pod in sorted(pods, key=lambda pod: (not is_healthy(pod), name_of(pod))):
-        workload = workload_of(_controller_uid(pod))
-        why = workload.why_not_to_evict(pod) if workload else ""
-        if why:
-            wait_reasons.append(f"pod {name_of(pod)} has to wait: {why}")
-        elif not is_deleting(pod):
-            chosen.setdefault(_controller_uid(pod) if workload and is_healthy(pod) else pod.metadata.uid, pod)
-    return list(chosen.values()), wait_reasons
 
 
 def _plan_rebooting(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:
