@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import cache
 
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -72,8 +71,7 @@ async def serving(
     port = await server.start(f"127.0.0.1:{port}")
     tasks = [asyncio.create_task(informers.run()), asyncio.create_task(recorder.run())]
 
-    @cache
-    def drainer() -> Drainer:
+    async def drainer() -> Drainer:
         settings, loads = ControllerSettings(), PodLoads(objects.clock)
         context = ControllerContext(
             objects, informers, liveness, recorder.for_component, objects.clock, settings, loads

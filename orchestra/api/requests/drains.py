@@ -1,7 +1,7 @@
 """The gRPC service Drains. A follower forwards each call to the leader, with the caller's identity."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Context
@@ -23,15 +23,15 @@ _JSON_BYTES_MAX: Final = 512 << 10
 class DrainsService:
     def __init__(self, forwarding: Forwarding) -> None:
         self._forwarding = forwarding
-        self._drainer: Callable[[], Drainer] | None = None
+        self._create_drainer: Callable[[], Awaitable[Drainer]] | None = None
 
-    async def lead(self, drainer: "Callable[[], Drainer]") -> None:
+    async def lead(self, create_drainer: "Callable[[], Awaitable[Drainer]]") -> None:
         """Answers calls on this master, until it is cancelled."""
-        self._drainer = drainer
+        self._create_drainer = create_drainer
         try:
             await asyncio.Event().wait()
         finally:
-            self._drainer = None
+            self._create_drainer = None
 
     async def Step(self, request: pb.DrainRequest, context: Context | None) -> pb.DrainProgress:
         caller = CALLER.get()
@@ -45,8 +45,8 @@ class DrainsService:
                 Attributes(verb, "", "pods", metadata.namespace, metadata.name, subresource=subresource)
             )
 
-        if self._drainer is not None:
-            return await self._drainer().step(request, authorize)
+        if self._create_drainer is not None:
+            return await (await self._create_drainer()).step(request, authorize)
         if caller.is_constrained:
             raise Forbidden("only the leader can keep the limits of this impersonation: ask it directly")
         method = f"/{DRAINS.full_name}/Step"

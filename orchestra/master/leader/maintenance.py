@@ -2,18 +2,23 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
-from orchestra.aio.actor import Actor
+from orchestra.aio.actor import Actor, Factory, OnDemand
+from orchestra.aio.loading import import_in_thread
 from orchestra.control.controllers.framework.runner import Controller
-from orchestra.control.controllers.maintenance.drains import Drainer
-from orchestra.control.controllers.maintenance.reboots import RebootsReconciler
 from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver
 from orchestra.control.scheduling.rebalancer import Rebalancer
 from orchestra.master.backend import StoreBackend
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.settings import MaintenanceSettings
-from orchestra.objects.nodes.reboots import Reboot
+from orchestra.objects.kinds import NODE
+from orchestra.objects.nodes.reboots import Reboot, has_pending_reboot
 from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.store.informer.first_use import FirstUse
+
+if TYPE_CHECKING:
+    from orchestra.control.controllers.maintenance.drains import Drainer
 
 # Right after an election, Raft reports every master as alive. It needs up to this long to notice which
 # masters do not respond.
@@ -25,7 +30,10 @@ def rebalancer(settings: Callable[[], MaintenanceSettings], plane: ControlPlane)
     return Rebalancer(plane.objects, plane.informers, recorder, lambda: settings().rebalance_seconds)
 
 
-def create_drainer(plane: ControlPlane) -> Drainer:
+async def create_drainer(plane: ControlPlane) -> "Drainer":
+    await import_in_thread("orchestra.control.controllers.maintenance.drains")
+    from orchestra.control.controllers.maintenance.drains import Drainer
+
     controllers = plane.controllers
     context = controllers.context
     # A control plane that cannot copy volumes has no controller for that.
@@ -34,8 +42,8 @@ def create_drainer(plane: ControlPlane) -> Drainer:
 
 
 def reboots_controller(
-    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane, drainer: Drainer
-) -> Actor:
+    backend: StoreBackend, settings: Callable[[], MaintenanceSettings], plane: ControlPlane
+) -> OnDemand[Actor]:
     """Creates the controller at the start of a term. `settings` returns the current settings."""
     loop = asyncio.get_running_loop()
     liveness_known_at = loop.time() + _LIVENESS_DELAY_SECONDS
@@ -64,7 +72,20 @@ def reboots_controller(
         window = settings().reboot_window
         return settings().auto_reboot and (window is None or window.is_open(now))
 
-    reconciler = RebootsReconciler(
-        plane.controllers.context, drainer, master_liveness, send_reboot, allows_auto_reboot
-    )
-    return Controller("reboot", reconciler, workers=1)
+    def load() -> Factory[Actor]:
+        from orchestra.control.controllers.maintenance.reboots import RebootsReconciler
+
+        async def create() -> Actor:
+            drainer = await create_drainer(plane)
+            reconciler = RebootsReconciler(
+                plane.controllers.context,
+                drainer,
+                master_liveness,
+                send_reboot,
+                allows_auto_reboot,
+            )
+            return Controller("reboot", reconciler, workers=1)
+
+        return create
+
+    return OnDemand(load, FirstUse(plane.informers).of(NODE, has_pending_reboot))

@@ -79,12 +79,8 @@ class MasterServices:
         supervisor.cancel("history-copy")
         backend.lead(supervisor, plane.recorder, parts.server.backups)
         start("encryption", parts.secrets.keep_encrypted)
-        drainer = create_drainer(plane)
-        start("drains", partial(parts.server.drains.lead, lambda: drainer))
-        start(
-            "controller/reboot",
-            reboots_controller(backend, lambda: parts.live.value.maintenance, plane, drainer),
-        )
+        start("drains", partial(parts.server.drains.lead, partial(create_drainer, plane)))
+        start("controller/reboot", reboots_controller(backend, lambda: parts.live.value.maintenance, plane))
         start("rebalancer", rebalancer(lambda: parts.live.value.maintenance, plane).run)
         if (autoscaler_settings := parts.live.value.maintenance.node_autoscaler) is not None:
 

@@ -9,6 +9,7 @@ import json
 from dataclasses import asdict, dataclass, field, replace
 from typing import Final
 
+from orchestra.objects.nodes.reboot_conditions import needs_reboot
 from orchestra.pb import core
 
 ANNOTATION: Final = "orchestra.dev/reboot"
@@ -96,6 +97,12 @@ def reboot_of(node: core.Node) -> Reboot | None:
     has_counts = all(type(each) is int for each in values["ready"].values())
     has_claims = all(type(each) is str and "/" in each for each in values["claims"])
     return Reboot(**values) if has_counts and has_claims else damaged
+
+
+def has_pending_reboot(node: core.Node) -> bool:
+    """Whether a node reports that it needs a reboot, or has one that is not done, failed or cancelled."""
+    reboot = reboot_of(node)
+    return needs_reboot(node) or (reboot is not None and reboot.stage not in ENDED)
 
 
 def is_rebooting(node: core.Node) -> bool:

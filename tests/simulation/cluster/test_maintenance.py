@@ -4,7 +4,7 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
-from orchestra.master.leader.maintenance import create_drainer, rebalancer, reboots_controller
+from orchestra.master.leader.maintenance import rebalancer, reboots_controller
 from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.nodes import reboots
@@ -33,10 +33,7 @@ class Scene:
         world = self.world
 
         def start_maintenance(backend, plane, supervisor):
-            supervisor.start(
-                "controller/reboot",
-                reboots_controller(backend, lambda: self.settings, plane, create_drainer(plane)),
-            )
+            supervisor.start("controller/reboot", reboots_controller(backend, lambda: self.settings, plane))
             supervisor.start("rebalancer", rebalancer(lambda: self.settings, plane).run)
 
         world.masters.maintenance = start_maintenance

@@ -27,9 +27,9 @@ from orchestra.control.controllers.maintenance.drains import Drainer
 from orchestra.control.controllers.maintenance.plans.reboots import RebootObserved, RebootStep, plan
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD, name_of
-from orchestra.objects.nodes.reboot_conditions import needs_reboot
-from orchestra.objects.nodes.reboots import ENDED, FAILED, Reboot, reboot_of, write_reboot
+from orchestra.objects.nodes.reboots import FAILED, Reboot, has_pending_reboot, reboot_of, write_reboot
 from orchestra.pb import core
+from orchestra.store.informer import Informer
 from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 
 # The only queue key, because only one node reboots at a time.
@@ -78,19 +78,19 @@ class RebootsReconciler:
         self._daemon_sets = informers.of(DAEMON_SET)
         self._daemon_sets.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
         self._nodes.subscribe(self._node_changed, replays=False)
-        self.informers = (self._daemon_sets, *drainer.informers)
+        self.informers: tuple[Informer, ...] = (self._daemon_sets, *drainer.informers)
 
     def all_keys(self) -> list[Key]:
         return [_ALL]
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
-        if new is not None and _has_pending_reboot(new):
+        if new is not None and has_pending_reboot(new):
             self.queue.add(_ALL)
 
     async def reconcile(self, key: Key) -> ReconcileResult:
         """Takes the plan's next steps."""
         await self._writes.wait_until_cached(key, self._nodes, self._pods)
-        if not any([_has_pending_reboot(node) async for node in self._nodes.iterate()]):
+        if not any([has_pending_reboot(node) async for node in self._nodes.iterate()]):
             return DONE
         await self._drainer.catch_up()
         running_master_count, masters_down = await self._master_liveness()
@@ -142,9 +142,3 @@ class RebootsReconciler:
             self._writes.expect(_ALL, evicted_pod)
         self.queue.add(_ALL)
         return ""
-
-
-def _has_pending_reboot(node: core.Node) -> bool:
-    """Whether a node reports that it needs a reboot, or has one that is not done, failed or cancelled."""
-    reboot = reboot_of(node)
-    return needs_reboot(node) or (reboot is not None and reboot.stage not in ENDED)

@@ -1,4 +1,4 @@
-"""Plans the next step of a drain, whoever has asked for it.
+"""Plans the next step of a drain, for a user or for a reboot.
 
 1. It waits for the mirrored volumes whose second copies are catching up.
 2. It evicts the pods, but not a workload's last ready pod while another one is starting.
@@ -185,12 +185,9 @@ def _plan_replacements(
             step.warnings.append(f"not waiting for {subject}: {why}")
 
     # The scheduler has refused these pods until their volumes moved, and has yet to look at them again.
-    followers = {
-        pod.metadata.uid: pod
-        for volume in filter(None, map(cluster.volume_of, step.state.claims))
-        if volumes.node_of(volume) != node and (observed := cluster.observe(volume))
-        for pod in observed.pods
-    }
+    bound = filter(None, map(cluster.volume_of, step.state.claims))
+    moved = (cluster.observe(volume) for volume in bound if volumes.node_of(volume) != node)
+    followers = {pod.metadata.uid: pod for observed in filter(None, moved) for pod in observed.pods}
     for uid, before in sorted(step.state.ready.items()):
         workload = cluster.workload(uid)
         if workload is None or not workload.has_fewer_ready_pods(before):

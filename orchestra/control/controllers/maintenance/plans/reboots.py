@@ -237,12 +237,9 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
     drain = drains.plan(cluster, name_of(node), [pod for pod in pods if pod not in staying], state)
     reboot = replace(reboot, claims=list(drain.state.claims), empty_since=drain.state.empty_since)
     waits = drain.waits if cluster.now - reboot.since < LAST_COPY_SECONDS else drain.replacement_waits
+    held = [pod for pod in pods if pod.metadata.uid in drain.held]
     reasons = [
-        *(
-            f"pod {name_of(pod)} has to wait: {why}"
-            for pod in pods
-            if (why := drain.held.get(pod.metadata.uid))
-        ),
+        *(f"pod {name_of(pod)} has to wait: {drain.held[pod.metadata.uid]}" for pod in held),
         *(f"waiting for {subject}: {why}" for subject, why in waits.items()),
         "its pods are stopping" if drain.pods else _why_budget_forbids(cluster, staying),
     ]

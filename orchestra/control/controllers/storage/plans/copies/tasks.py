@@ -251,7 +251,8 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         return step
     if (task.verb, task.stage) == (record.RESTORE, record.STOPPING):
         return begin_install(copies, task)
-    if task.id.startswith(HANDOVER_PREFIX) and (replica := replicas.final_copy_on(observed, task.node)):
+    replica = replicas.final_copy_on(observed, task.node)
+    if replica and task.id.startswith(HANDOVER_PREFIX):
         # Another copy would build on the draft, which is older, and so send the last changes again.
         return _record_copy(observed, copies, task, CopyResult(checksum=replica.checksum))
     source = _source(observed, copies, task)
