@@ -114,6 +114,11 @@ class EmbeddedBackend:
             from orchestra.master.backups.enabling.runner import EnabledBackups
 
             self._backups = EnabledBackups(self._member, self.gate.keys, self._scheduled_backups)
+        if items is not None:
+            await import_in_thread("orchestra.master.backups.coverage.service")
+            from orchestra.master.backups.coverage.service import mark_newly_covered
+
+            await mark_newly_covered(self.store, items)
         await self._backups.run(recorder, items)
 
     def _local_api_address(self) -> str:

@@ -37,6 +37,14 @@ class Switch(Protocol):
     async def check_master(self) -> pb.MasterCheck: ...
 
 
+class Chooser(Protocol):
+    """Shows and changes what backups cover."""
+
+    async def preview(self) -> pb.Preview: ...
+
+    async def choose(self, request: pb.ChooseRequest, informers: Informers) -> pb.ChooseResponse: ...
+
+
 class BackupLedgerService:
     """Answers on the leader, and forwards to it elsewhere."""
 
@@ -46,6 +54,7 @@ class BackupLedgerService:
         # Set when the control plane is assembled.
         self.reporter: Callable[[], Awaitable[Reporter]] | None = None
         self.switch: Callable[[], Awaitable[Switch]] | None = None
+        self.chooser: Callable[[], Awaitable[Chooser]] | None = None
 
     async def _forward(self, method: str, request: Message, context: Context) -> bytes:
         path = f"/{BACKUP_LEDGER.full_name}/{method}"
@@ -71,6 +80,17 @@ class BackupLedgerService:
         if self._agents.hub is None or self.switch is None:
             return await self._forward("Disable", request, context)
         return await (await self.switch()).disable()
+
+    async def GetPreview(self, request: pb.PreviewRequest, context: Context) -> pb.Preview | bytes:
+        if self._agents.hub is None or self.chooser is None:
+            return await self._forward("GetPreview", request, context)
+        return await (await self.chooser()).preview()
+
+    async def Choose(self, request: pb.ChooseRequest, context: Context) -> pb.ChooseResponse | bytes:
+        hub = self._agents.hub
+        if hub is None or self.chooser is None:
+            return await self._forward("Choose", request, context)
+        return await (await self.chooser()).choose(request, hub.informers)
 
     async def CheckMaster(self, request: pb.CheckMasterRequest, context: Context) -> pb.MasterCheck:
         if self.switch is None:

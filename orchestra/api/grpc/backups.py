@@ -5,7 +5,7 @@ folders and dumps. Only the leader reaches the agents, so other masters forward 
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,7 +18,7 @@ from orchestra.api.requests.pod_streams import PodStreams, session_of_node
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import PARSE_ERRORS, storage
@@ -28,6 +28,7 @@ from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
+    from orchestra.api.grpc.mounted_storage.pods import Storage
     from orchestra.control.agents.hub import AgentHub
     from orchestra.objects.volumes.backups import DataSource
 
@@ -57,6 +58,8 @@ class BackupsService:
         self._agents = agents
         self._forwarding = forwarding
         self._registry = registry
+        # That of the cluster's scheduled backups, once this master has led them.
+        self.series = ""
 
     async def Read(
         self, request: pb.ReadRequest, context: Context
@@ -105,7 +108,7 @@ class BackupsService:
         """Returns the volumes, folders and dumps that belong in a backup."""
         from orchestra.api.grpc.dumps import dump_chunks
         from orchestra.objects.volumes.backups import parse_volume_item
-        from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, data_sources
+        from orchestra.objects.volumes.inventory import data_sources
 
         pod_streams = PodStreams(self.objects, self._require_hub, self._forwarding)
         saved = parse_volume_item(only)
@@ -113,10 +116,7 @@ class BackupsService:
             raise BadRequest(f"{only} is no item of a backup")
         if saved and saved.type == "dump":
             return [(saved.item, dump_chunks(self.objects, pod_streams, saved))]
-        objects = {}
-        for kind in INVENTORY_KINDS:
-            labels = parse_label_selector(INVENTORY_LABELS.get(kind.resource, ""))
-            objects[kind.resource] = (await self.objects.list(kind, labels=labels)).items
+        sources = await asyncio.to_thread(data_sources, await self.inventory_objects())
         return [
             (
                 each.saved.item,
@@ -124,9 +124,43 @@ class BackupsService:
                 if each.type == "dump"
                 else self._export(each),
             )
-            for each in await asyncio.to_thread(data_sources, objects)
-            if not each.left_out and saved in (None, each.saved)
+            for each in sources
+            if not each.left_out and saved in (None, each.saved) and (only or await self._has_files(each))
         ]
+
+    async def inventory_objects(self) -> dict[str, Sequence[ApiObject]]:
+        """Reads the argument of `data_sources`. Raises: ApiError."""
+        from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS
+
+        objects: dict[str, Sequence[ApiObject]] = {}
+        for kind in INVENTORY_KINDS:
+            labels = parse_label_selector(INVENTORY_LABELS.get(kind.resource, ""))
+            objects[kind.resource] = (await self.objects.list(kind, labels=labels)).items
+        return objects
+
+    async def _has_files(self, source: "DataSource") -> bool:
+        if source.folder is None or source.folder.nfs_server:
+            return True
+        # The export reports such an error.
+        with suppress(ApiError):
+            return not (await self.look(source)).why_no_data
+        return True
+
+    async def look(self, source: "DataSource", measure_seconds: float = 0) -> CopyResult:
+        """Runs a LOOK for a volume or a folder, on the leader. Raises: ApiError."""
+        from orchestra.api.grpc import folder_copies
+
+        hub = self._require_hub()
+        if source.folder and not source.folder.nfs_server:
+            return await folder_copies.look(hub, source.folder, measure_seconds)
+        request = pb.VolumeInput(volume=source.saved.volume, host_folder=source.folder)
+        place, command = await self._reading_command(request, CopyCommand.LOOK)
+        command.measure_seconds = measure_seconds
+        if isinstance(place, str):
+            return await run_commands(hub, [(place, command)])
+        from orchestra.api.grpc.mounted_storage import copies
+
+        return await copies.look(hub, self.objects, place, command)
 
     async def _export(self, source: "DataSource") -> AsyncGenerator[bytes | pb.ItemPart, None]:
         """Yields a full copy of a volume or a folder. It retries only before the first chunk."""
@@ -165,11 +199,27 @@ class BackupsService:
     ) -> _Outputs:
         """Returns the outputs of an EXPORT or a BACK_UP."""
         from orchestra.api.grpc import folder_copies
-        from orchestra.objects.volumes.backups import EXCLUDE, entries_of, volume_settings
+
+        if request.HasField("host_folder") and not request.host_folder.nfs_server:
+            return folder_copies.save(hub, request.host_folder, verb, data)
+        place, command = await self._reading_command(request, verb)
+        if isinstance(place, str):
+            return stream_command(hub, session_of_node(hub, place).node, command, data)
+        from orchestra.api.grpc.mounted_storage import copies
+
+        return copies.save(hub, self.objects, place, command, data)
+
+    async def _reading_command(
+        self, request: pb.VolumeInput, verb: CopyCommand.Verb.ValueType
+    ) -> tuple["str | Storage", CopyCommand]:
+        """Returns the node of a provisioned volume, or else the storage, and the command that reads it."""
+        from orchestra.api.grpc import folder_copies
+        from orchestra.api.grpc.mounted_storage.copies import storage_of
+        from orchestra.objects.volumes.backups import EXCLUDE, destination_files, entries_of, volume_settings
         from orchestra.objects.volumes.pauses import max_pause_seconds
 
         if request.HasField("host_folder"):
-            return folder_copies.save(hub, request.host_folder, verb, data)
+            return storage_of(request.host_folder), folder_copies.saving_command(verb, request.host_folder)
         volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         reference = volume.spec.claimRef
         claim = None
@@ -177,16 +227,17 @@ class BackupsService:
             with suppress(NotFound):
                 claim = await self.objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
         settings = volume_settings(volume, claim)
-        # Nothing is written to `target`. It only makes the agent pause the pods for a consistent copy.
-        command = _copy_command(
-            volume,
-            verb,
-            source=volumes.DATA_FOLDER,
-            target=COPY_FOLDER,
-            excludes=entries_of(settings, EXCLUDE),
-            max_pause_seconds=max_pause_seconds(settings),
+        command = CopyCommand(
+            verb=verb, excludes=entries_of(settings, EXCLUDE), max_pause_seconds=max_pause_seconds(settings)
         )
-        return stream_command(hub, session_of_node(hub, volumes.node_of(volume)).node, command, data)
+        if not volumes.is_provisioned(volume):
+            command.excludes.extend(destination_files())
+            return storage_of(volume), command
+        # A restore replaces the whole volume, so it would lose the backups of other clusters.
+        command.excludes.extend(destination_files(self.series) if self.series else ())
+        # Nothing is written to `target`. It only makes the agent pause the pods for a consistent copy.
+        command.MergeFrom(_copy_command(volume, verb, source=volumes.DATA_FOLDER, target=COPY_FOLDER))
+        return volumes.node_of(volume), command
 
     async def _restore(
         self,
@@ -196,13 +247,18 @@ class BackupsService:
         data: AsyncIterator[bytes],
     ) -> _Outputs:
         """Returns the outputs of an IMPORT or a RECOVER."""
-        if request.HasField("host_folder"):
-            from orchestra.api.grpc import folder_copies
+        from orchestra.api.grpc import folder_copies
+        from orchestra.api.grpc.mounted_storage import copies
 
-            return folder_copies.restore(
-                hub, self.objects, request.host_folder, verb, data, force=request.force
+        folder = request.host_folder
+        if request.HasField("host_folder") and not folder.nfs_server:
+            return folder_copies.restore(hub, self.objects, folder, verb, data, force=request.force)
+        volume = None if folder.nfs_server else await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
+        if volume is None or request.restores_folder:
+            target = copies.storage_of(volume or folder)
+            return copies.restore(
+                hub, self.objects, target, CopyCommand(verb=verb), data, force=request.force
             )
-        volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         snapshot = _empty_snapshot(volume, request.snapshot)
         command = _copy_command(volume, verb, target=snapshot.folder)
         return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)

@@ -14,6 +14,7 @@ from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.static_pods import MIRROR
+from orchestra.objects.volumes.backups import IS_MISSING, NEVER_MOUNTED, destination_files
 from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 from orchestra.pb import core, meta
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
@@ -27,22 +28,50 @@ if TYPE_CHECKING:
 _STOP_SECONDS: Final = 60
 
 
+class _NoData(BadRequest):
+    """The path is nothing that backups may have."""
+
+
 def _command(verb: CopyCommand.Verb.ValueType, folder: HostFolder, node: str) -> CopyCommand:
     command = CopyCommand(verb=verb, host_folder=folder)
     command.host_folder.is_approved &= node == folder.nodes[0]
     return command
 
 
-async def _look(hub: "AgentHub", folder: HostFolder) -> tuple[str, CopyResult]:
+def saving_command(verb: CopyCommand.Verb.ValueType, folder: HostFolder) -> CopyCommand:
+    """Returns a command with a folder's settings, but without the folder."""
+    return CopyCommand(
+        verb=verb,
+        excludes=[*folder.excludes, *destination_files()],
+        max_pause_seconds=max_pause_seconds({MAX_PAUSE: folder.max_pause} if folder.max_pause else {}),
+    )
+
+
+async def look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) -> CopyResult:
+    """Returns what a backup would find. If it would leave the folder out, that is only `why_no_data`."""
+    try:
+        _, answer = await _look(hub, folder, measure_seconds)
+    except _NoData as error:
+        return CopyResult(why_no_data=error.message)
+    return CopyResult(why_no_data=IS_MISSING) if folder.is_optional and not answer.kept else answer
+
+
+async def _look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) -> tuple[str, CopyResult]:
     """Returns the first connected node that accepts the folder, and its answer with the origins of all."""
-    found = []
+    found: list[tuple[str, CopyResult]] = []
     origins: list[str] = []
     for node in folder.nodes:
         if (session := hub.session(node)) is None:
             continue
         if not session.copies_host_folders:
             raise BadRequest(f'the agent of node "{node}" is too old to copy host paths: upgrade it')
-        result = await run_commands(hub, [(node, _command(CopyCommand.LOOK, folder, node))])
+        command = _command(CopyCommand.LOOK, folder, node)
+        if measure_seconds and not found:
+            command.MergeFrom(saving_command(CopyCommand.LOOK, folder))
+            command.measure_seconds = measure_seconds
+        result = await run_commands(hub, [(node, command)])
+        if result.why_no_data:
+            raise _NoData(result.why_no_data)
         origins += result.host_folder.origins
         if result.host_folder.path:
             found.append((node, result))
@@ -50,6 +79,8 @@ async def _look(hub: "AgentHub", folder: HostFolder) -> tuple[str, CopyResult]:
         for node in folder.nodes:
             # This raises for a node that is not connected.
             session_of_node(hub, node)
+        if folder.is_optional:
+            raise _NoData(NEVER_MOUNTED)
         raise BadRequest(f"no pod of the namespace has mounted {folder.path} on its node yet: start one once")
     node, result = found[0]
     result.host_folder.origins[:] = origins
@@ -58,9 +89,14 @@ async def _look(hub: "AgentHub", folder: HostFolder) -> tuple[str, CopyResult]:
 
 async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
     """Finds out whether a folder is still the one that a backup has recorded."""
-    _, answer = await _look(hub, folder)
+    answer = await look(hub, folder)
     is_same = all(origin in folder.origins for origin in answer.host_folder.origins)
-    return HasVolumeResponse(has_data=answer.kept and is_same, is_empty=answer.is_empty)
+    return HasVolumeResponse(
+        has_data=answer.kept and is_same,
+        is_empty=answer.is_empty,
+        why_no_data=answer.why_no_data,
+        is_remote=answer.is_remote,
+    )
 
 
 async def save(
@@ -71,12 +107,8 @@ async def save(
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
     node, answer = await _look(hub, folder)
-    command = CopyCommand(
-        verb=verb,
-        host_folder=folder,
-        excludes=folder.excludes,
-        max_pause_seconds=max_pause_seconds({MAX_PAUSE: folder.max_pause} if folder.max_pause else {}),
-    )
+    command = saving_command(verb, folder)
+    command.host_folder.CopyFrom(folder)
     command.host_folder.ClearField("excludes")
     # A restore trusts the recorded path, so it must not come from the node.
     recorded = HostFolder(
@@ -122,7 +154,7 @@ async def restore(
         for each, hold in holds.items():
             stack.push_async_callback(hold.aclose)
             pods += await _held_pods(objects, each, await anext(hold))
-        await _delete_pods(objects, pods, force=force)
+        await delete_pods(objects, pods, force=force)
         seconds = _STOP_SECONDS + max((pod.spec.terminationGracePeriodSeconds for pod in pods), default=0)
         try:
             async with asyncio.timeout(seconds):
@@ -174,7 +206,7 @@ async def _held_pods(objects: ObjectStore, node: str, message: bytes | CopyResul
     return pods
 
 
-async def _delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
+async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
     for metadata in (pod.metadata for pod in pods):
         name = f"{metadata.namespace}/{metadata.name}"
         if MIRROR in metadata.annotations:

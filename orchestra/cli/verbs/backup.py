@@ -2,8 +2,9 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 
 from orchestra.base.errors import DeadlineExceeded, NotSupported, OrchestraError, Unavailable, UsageError
@@ -16,6 +17,7 @@ from orchestra.cli.printing.structured import FORMATTERS
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
+from orchestra.cli.verbs import backup_coverage
 from orchestra.pb import ledger_v1_pb2 as pb
 
 _POLL_SECONDS: Final = 1.0
@@ -41,8 +43,8 @@ def _explaining_old_masters() -> Iterator[None]:
         ) from None
 
 
-def _exit_code(report: pb.Report) -> int:
-    return 0 if all(problem.is_warning for problem in report.problems) else 1
+def _exit_code(problems: Iterable[pb.Problem]) -> int:
+    return 0 if all(problem.is_warning for problem in problems) else 1
 
 
 async def _status(session: Session) -> int:
@@ -67,7 +69,7 @@ async def _status(session: Session) -> int:
         session.write(plain_table(printing.COLUMNS, rows) if rows else "No persistent data.\n")
         if remarks := [*printing.problem_lines(report), *printing.note_lines(report)]:
             session.print_line("\n".join(["", *remarks]))
-    return _exit_code(report)
+    return _exit_code(report.problems)
 
 
 def _with_namespace(name: str, namespace: str) -> str:
@@ -94,6 +96,8 @@ async def _enable(session: Session) -> int:
         setting = read_setting(session.single_argument("DESTINATION"), session.options, session.given_flags)
     else:
         reject_flags(session.options, _SETTING_FLAGS, "a DESTINATION, since it replaces the whole setting")
+    if not await backup_coverage.confirm_coverage(session):
+        return 0
     with _explaining_old_masters():
         before = await session.client.backups.report()
         response = await session.client.backups.enable(setting)
@@ -119,7 +123,8 @@ async def _wait_for_backup(session: Session, ticket: int, before: pb.Report) -> 
             report = await _follow(session, ticket)
     except TimeoutError:
         raise OrchestraError("the backup has not ended in time: see `orchestra backup status`") from None
-    code = _exit_code(report)
+    # The backup has all that was chosen.
+    code = _exit_code(each for each in report.problems if each.id != "backups/undecided")
     if report.last_name not in ("", before.last_name):
         remark = ", which is incomplete" if code else ""
         session.print_line(printable(f"Saved {report.destination}/{report.last_name}{remark}"))
@@ -170,16 +175,22 @@ COMMANDS = (
         commands=(
             Command(
                 name="backup enable",
-                summary="Turn on scheduled backups to s3://BUCKET/FOLDER or to a folder that all masters "
-                "share, and take one as `backup now` does. The files are read on this computer, and the "
-                "cluster keeps the setting, which replaces any earlier one. Without arguments, resume the "
-                "backups of a restored cluster.",
+                summary="Show what backups would save, and on a terminal ask. Then turn on scheduled backups "
+                "to s3://BUCKET/FOLDER or to a folder that all masters share, and take one as `backup now` "
+                "does. The files are read on this computer, and the cluster keeps the setting, which "
+                "replaces any earlier one. Without arguments, resume the backups of a restored cluster.",
                 usage="[DESTINATION --password-file FILE] [options]",
-                flags=(*_SETTING_FLAGS, _TIMEOUT_FLAG),
+                flags=(
+                    *_SETTING_FLAGS,
+                    Flag("dry-run", "Only show what backups would save.", type="bool"),
+                    Flag("yes", "Do not ask.", "y", type="bool"),
+                    _TIMEOUT_FLAG,
+                ),
                 examples="""
                 orchestra backup enable /mnt/backups --password-file backup-password --schedule @hourly
                 orchestra backup enable s3://backups/home --password-file backup-password \\
                     --s3-endpoint https://nas.example:9000 --s3-credentials-file s3-credentials
+                orchestra backup enable --dry-run
                 orchestra backup enable
                 """,
                 run=_enable,
@@ -189,6 +200,25 @@ COMMANDS = (
                 summary="Turn off scheduled backups, and remove their setting. The stored backups stay.",
                 examples="orchestra backup disable",
                 run=_disable,
+            ),
+            Command(
+                name="backup exclude",
+                summary="Leave a claim, a folder or an application out of backups. The choice outranks "
+                "annotations, and lasts as long as the namespace.",
+                usage="NAME... [options]",
+                examples="""
+                orchestra backup exclude /mnt/movies
+                orchestra backup exclude ./data/thumbnails -n photos
+                orchestra backup exclude jellyfin
+                """,
+                run=partial(backup_coverage.choose, includes=False),
+            ),
+            Command(
+                name="backup include",
+                summary="Have backups save a claim, a folder or an application that they leave out.",
+                usage="NAME... [options]",
+                examples="orchestra backup include /mnt/library",
+                run=partial(backup_coverage.choose, includes=True),
             ),
             Command(
                 name="backup now",

@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 
 # The leader asks all masters, and tries out the destination.
 _ENABLE_SECONDS: Final = 120.0
+# The nodes count files.
+_PREVIEW_SECONDS: Final = 60.0
 
 
 def _ledger(endpoint: Endpoint) -> "BackupLedgerAsyncStub":
@@ -42,3 +44,14 @@ class BackupLedgerCalls:
         """Removes the setting, and leaves the stored backups."""
         request = pb.DisableRequest()
         return await self._unary(lambda at: _ledger(at).Disable, request, write=True, timeout=None)
+
+    async def preview(self) -> pb.Preview:
+        """Lists the data that backups would save, with its present size. It needs masters of 0.8.0."""
+        request = pb.PreviewRequest()
+        return await self._unary(
+            lambda at: _ledger(at).GetPreview, request, write=False, timeout=_PREVIEW_SECONDS
+        )
+
+    async def choose(self, request: pb.ChooseRequest) -> pb.ChooseResponse:
+        """Includes data in backups, or excludes it. It needs masters of 0.8.0."""
+        return await self._unary(lambda at: _ledger(at).Choose, request, write=True, timeout=None)

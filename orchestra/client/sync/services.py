@@ -11,6 +11,8 @@ class SyncBackupLedgerCalls(Wrapper[BackupLedgerCalls]):
 
     back_up = blocking(BackupLedgerCalls.back_up)
     disable = blocking(BackupLedgerCalls.disable)
+    preview = blocking(BackupLedgerCalls.preview)
+    choose = blocking(BackupLedgerCalls.choose)
     enable = blocking(BackupLedgerCalls.enable)
     report = blocking(BackupLedgerCalls.report)
 

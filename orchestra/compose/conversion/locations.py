@@ -5,7 +5,7 @@ services must still find their data. So each decision is stored in a ConfigMap, 
 """
 
 import json
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass
 from typing import Final
 
@@ -15,12 +15,13 @@ from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, dns_name
 from orchestra.compose.project import KeyPath
 from orchestra.objects import kinds
+from orchestra.objects.volumes import backups
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ORIGINS_KEY
 from orchestra.pb import core
 
-_KEY: Final = "locations.json"
-# Earlier releases take an unknown field in _KEY for damage, so these fields of a location are stored apart.
-_ORIGINS_KEY: Final = "origins.json"
-_ORIGIN_FIELDS: Final = ("program", "folders")
+# Earlier releases take an unknown field in LOCATIONS_KEY for damage, so these are in ORIGINS_KEY.
+_ORIGIN_FIELDS: Final = ("program", "folders", "backup", "is_read_only")
+_BACKUP_KEYS: Final = (backups.BACKUP, backups.PATHS, backups.SKIP_PATHS, backups.EXCLUDE)
 
 
 @dataclass(slots=True)
@@ -43,6 +44,9 @@ class DataLocation:
     program: str = ""
     # The folders from which it was deployed. It is empty if an earlier release has stored the location.
     folders: tuple[ProjectFolder, ...] = ()
+    # These two are for backups after `down`, and are described in `ProjectPath`.
+    backup: Mapping[str, str] | None = None
+    is_read_only: bool = False
 
     @property
     def use(self) -> Use:
@@ -86,10 +90,10 @@ class Locations:
         if config_map is None:
             return []
         try:
-            entries = [DataLocation(**entry) for entry in json.loads(config_map.data.get(_KEY, ""))]
+            entries = [DataLocation(**entry) for entry in json.loads(config_map.data.get(LOCATIONS_KEY, ""))]
             origins = {
                 (each["service"], each["source"]): each
-                for each in json.loads(config_map.data.get(_ORIGINS_KEY, "[]"))
+                for each in json.loads(config_map.data.get(ORIGINS_KEY, "[]"))
             }
             for entry in entries:
                 entry.nodes = tuple(entry.nodes)
@@ -97,6 +101,9 @@ class Locations:
                 if origin is not None:
                     entry.program = origin["program"]
                     entry.folders = tuple(ProjectFolder(*each) for each in origin["folders"])
+                    if entry.service in self._context.project.disabled_services:
+                        entry.backup = origin.get("backup")
+                        entry.is_read_only = origin.get("is_read_only", False)
                 texts = (
                     entry.service,
                     entry.source,
@@ -148,6 +155,8 @@ class Locations:
 
     def add_config_map(self) -> None:
         """Adds the ConfigMap with the locations to the result, if there are any."""
+        for pin in self.pins:
+            _note_for_backups(pin)
         placed = [each for _, each in sorted(self._current.items()) if each.nodes or each.claim_folder]
         entries = [
             {key: value for key, value in asdict(each).items() if value and key not in _ORIGIN_FIELDS}
@@ -156,27 +165,41 @@ class Locations:
         origins = [
             {key: getattr(each, key) for key in ("service", "source", *_ORIGIN_FIELDS)}
             for each in placed
-            if each.folders
+            if each.folders or each.backup is not None
         ]
         if entries:
             config_map = core.ConfigMap(metadata=self._context.metadata(self._name))
             config_map.metadata.labels[DATA_LABEL] = PERMANENT
-            config_map.data[_KEY] = _format_entries(entries)
+            config_map.data[LOCATIONS_KEY] = _format_entries(entries)
             if origins:
-                config_map.data[_ORIGINS_KEY] = _format_entries(origins)
+                config_map.data[ORIGINS_KEY] = _format_entries(origins)
             self._context.add(config_map, ("services",))
+
+
+def _note_for_backups(pin: Pin) -> None:
+    location = pin.location
+    for member in pin.group.members:
+        if member.name == location.service and location.path:
+            settings = {**member.service.get("labels", {}), **member.service.get("annotations", {})}
+            # The program only tells the folders of two projects apart.
+            location.program = location.program if location.folders else ""
+            location.backup = {key: settings[key] for key in _BACKUP_KEYS if key in settings}
+            mounts = member.container.volumeMounts
+            location.is_read_only = any(
+                each.readOnly and each.mountPath == location.target for each in mounts
+            )
 
 
 def rename_node(config_map: core.ConfigMap, former: str, new: str) -> None:
     """Changes a node's name in the stored locations. A damaged ConfigMap is left as it is."""
     try:
-        entries = json.loads(config_map.data.get(_KEY, ""))
+        entries = json.loads(config_map.data.get(LOCATIONS_KEY, ""))
         for entry in entries:
             if "nodes" in entry:
                 entry["nodes"] = [new if name == former else name for name in entry["nodes"]]
     except (ValueError, TypeError, RecursionError):
         return
-    config_map.data[_KEY] = _format_entries(entries)
+    config_map.data[LOCATIONS_KEY] = _format_entries(entries)
 
 
 def _format_entries(entries: Iterable[object]) -> str:

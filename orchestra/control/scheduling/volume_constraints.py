@@ -128,7 +128,7 @@ class PodClaims:
             return "is being deleted"
         if volumes.is_foreign_ephemeral_claim(claim, pod):
             return "was not created for this pod"
-        if why := volumes.why_awaits_data(claim):
+        if why := volumes.why_awaits_data(claim, pod):
             return why
         volume = self._caches.volume_of(claim)
         if volume is None:

@@ -30,6 +30,8 @@ from orchestra.store.persistence.disk import SystemDisk
 
 # A restic that hangs still renews its lock, so fewer uploaded bytes than this are no progress.
 _PROGRESS_BYTES: Final = 1 << 20
+_CONCURRENT_LOOKS_MAX: Final = 8
+_LOOK_SECONDS: Final = 15
 
 
 class Collector:
@@ -104,7 +106,24 @@ class Collector:
             ).items
             for kind in INVENTORY_KINDS
         }
-        return data_sources(objects)
+        inventory = data_sources(objects)
+        folders = [each for each in inventory if each.folder and each.folder.nodes and not each.left_out]
+        turns_to_look = asyncio.Semaphore(_CONCURRENT_LOOKS_MAX)
+        answers = await asyncio.gather(*(self._why_no_data(each, turns_to_look) for each in folders))
+        self._ledger.ClearField("absences")
+        for data, why in zip(folders, answers, strict=True):
+            if why:
+                self._ledger.absences[entries.absence_key(data)] = why
+        return entries.with_absences(inventory, self._ledger)
+
+    async def _why_no_data(self, data: DataSource, turn: asyncio.Semaphore) -> str:
+        assert data.folder is not None
+        try:
+            async with turn, asyncio.timeout(_LOOK_SECONDS):
+                return (await self._client.has_folder(data.folder)).why_no_data
+        except (OrchestraError, TimeoutError):
+            # If the folder was there last time, saving it reports the error.
+            return self._ledger.absences.get(entries.absence_key(data), "")
 
     async def _take_turn(self, data: DataSource, source: Source, position: str) -> bool:
         """Returns whether the source was saved. Otherwise `source.error` has the reason."""

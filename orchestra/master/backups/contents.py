@@ -89,7 +89,9 @@ def contents_of(file: Path) -> Contents:
     for saved, data in saved_volumes.items():
         if data.problem:
             problems.append(f"{descriptions[saved]}: {data.problem}")
-    volume_names = {each.saved for each in sources if not each.left_out} | saved_volumes.keys()
+    volume_names = saved_volumes.keys() | {
+        each.saved for each in sources if not each.left_out and not (each.folder and each.folder.is_optional)
+    }
     volume_bytes = sum(each.size for each in saved_volumes.values())
     held_tags = sum(each.repository not in incomplete for each in tags)
     held_volumes = sum(not each.problem for each in saved_volumes.values())

@@ -34,6 +34,8 @@ LEDGER_KEY = KEY + b"/ledger"
 _ACTIVITY_KEY = KEY + b"/activity"
 # The last request for a backup. Its revision is its ticket.
 REQUEST_KEY = KEY + b"/request"
+# Exists once the data that 0.7.0 has not covered is marked, or needs no marks.
+_COVERAGE_KEY = KEY + b"/coverage"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +89,19 @@ async def load_progress(store: Store, cluster: str, guards: Sequence[Compare]) -
     progress = BackupProgress(cluster, secrets.token_hex(6))
     await _write(store, guards, _put_progress(progress), DeleteRange(REQUEST_KEY))
     return progress
+
+
+async def has_begun(store: Store) -> bool:
+    """Whether this cluster, or one from which it was restored, has ever had scheduled backups."""
+    return await _read(store, KEY) is not None
+
+
+async def has_full_coverage(store: Store) -> bool:
+    return await _read(store, _COVERAGE_KEY) is not None
+
+
+async def note_full_coverage(store: Store) -> None:
+    await _write(store, (), Put(_COVERAGE_KEY, b""))
 
 
 async def read_ledger(store: Store, cluster: str) -> Ledger:

@@ -3,6 +3,7 @@
 This module and the schedule communicate only through the store.
 """
 
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 
 from orchestra.aio.long_work import compute_in_thread_if
@@ -10,6 +11,7 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import progress
+from orchestra.master.backups.coverage.choosing import undecided_problems
 from orchestra.master.backups.enabling import record
 from orchestra.master.backups.ledger import entries, listing
 from orchestra.master.backups.ledger.problems import find_problems
@@ -37,11 +39,13 @@ class BackupReporter:
     masters: int
     clock: Clock
 
-    async def summary(self) -> pb.Report:
+    async def summary(self, undecided: Callable[[], Awaitable[list[pb.Problem]]]) -> pb.Report:
         """Returns a report without notes and sources, from this master's copy of the store."""
         settings, report = await self._settings()
         if settings is not None:
             await self._add_state(report, settings, await progress.read_ledger(self.store, self.cluster))
+            if settings.volumes:
+                report.problems.extend(await undecided())
         return report
 
     async def _settings(self) -> tuple[BackupSettings | None, pb.Report]:
@@ -80,7 +84,9 @@ class BackupReporter:
         settings, report = await self._settings()
         if settings is not None:
             await self._add_state(report, settings, ledger)
-        inventory = await _inventory(informers)
+        inventory = entries.with_absences(await current_inventory(informers), ledger)
+        if settings is not None and settings.volumes:
+            report.problems.extend(undecided_problems(inventory))
         now = self.clock.wall_ns() // NS_PER_SECOND
         if not report.is_paused:
             report.notes.extend(listing.notes(inventory, ledger, settings, self.masters, now))
@@ -107,7 +113,7 @@ class BackupReporter:
         return pb.BackUpResponse(ticket=await progress.add_request(self.store, request, ledger))
 
 
-async def _inventory(informers: Informers) -> list[DataSource]:
+async def current_inventory(informers: Informers) -> list[DataSource]:
     for kind in INVENTORY_KINDS:
         await informers.of(kind).synced.wait()
     objects = {kind.resource: informers.of(kind).list() for kind in INVENTORY_KINDS}

@@ -124,6 +124,8 @@ class ScheduledBackups:
         before = await progress.load_progress(store, self._member.cluster_id, self._guards)
         self._ledger = await progress.read_ledger(store, self._member.cluster_id)
         self._progress = before
+        if self._items is not None:
+            self._items.series = before.series
         if await progress.read_activity(store) is not None:
             await progress.save_activity(store, None, self._guards)
         job, ticket = await self._wait_for_job(before)

@@ -29,6 +29,7 @@ from orchestra.store.mvcc.model import Range
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
+    from orchestra.master.backups.coverage.service import Coverage
     from orchestra.master.backups.enabling.switch import BackupSwitch
     from orchestra.master.backups.reporting import BackupReporter
 
@@ -50,6 +51,8 @@ class MasterServices:
         self._metrics_services: MetricsServices | None = None
         parts.server.backup_ledger.reporter = self._backup_reporter
         parts.server.backup_ledger.switch = self._backup_switch
+        parts.server.backup_ledger.chooser = self._backup_coverage
+        self._coverage: Coverage | None = None
         parts.save_history = self._history.save
         parts.metrics_sources.append(self._add_metrics)
         parts.supervisor.start("saved-history", self._history.run)
@@ -158,7 +161,7 @@ class MasterServices:
             actor_trees=server.cluster.actor_trees.of_masters,
             faults=server.faults.findings,
             sign_in_problem=self._sign_in_problem,
-            backups=None if members is None else self._backup_summary,
+            backups=None if members is None else partial(self._backup_summary, plane),
         )
         insight = InsightLeader(
             self._parts.objects, sources, server.insight.history, masters, server.usage, plane.objects
@@ -228,9 +231,17 @@ class MasterServices:
         has_flags = self._settings.backups is not None
         return BackupSwitch(backend.store, backend.cluster_id(), backend.gate.keys, has_flags, masters)
 
-    async def _backup_summary(self) -> Report:
+    async def _backup_coverage(self) -> "Coverage":
+        await import_in_thread("orchestra.master.backups.coverage.service")
+        from orchestra.master.backups.coverage.service import Coverage
+
+        self._coverage = self._coverage or Coverage(self._parts.server.backups)
+        return self._coverage
+
+    async def _backup_summary(self, plane: ControlPlane) -> Report:
         """Imports nothing while backups are off."""
         setting = Range(BACKUP_SETTING, serializable=True)
         if self._settings.backups is None and not (await self._backend.store.range(setting)).kvs:
             return Report()
-        return await (await self._backup_reporter()).summary()
+        undecided = partial((await self._backup_coverage()).problems, plane.informers)
+        return await (await self._backup_reporter()).summary(undecided)

@@ -363,7 +363,7 @@ sections:
       where: annotation or label of a Pod
       by: you
       means: >-
-        The pod's writable host paths that backups save.
+        The pod's writable host paths that backups save even if they belong to the system.
       see: how-to/backups.md#choose-what-is-saved
     orchestra.dev/backup-skip-paths:
       where: annotation or label of a Pod
@@ -568,6 +568,16 @@ sections:
       means: >-
         The extended resources that the agent has set, so that they can be removed without touching yours.
       see: how-to/devices.md#extended-resources
+    orchestra.dev/backup-choices:
+      where: Namespace
+      by: "`orchestra backup include` and `exclude`"
+      means: The applications and data that are `included` in backups, `excluded` from them, or `undecided`, as JSON.
+      see: how-to/backups.md#choose-what-is-saved
+    orchestra.dev/backup-mount:
+      where: label of a Pod
+      by: the leader
+      means: The pod only mounts an NFS or CSI volume for a backup or a restore. Its container never starts.
+      see: reference/backups.md#nfs-and-csi-volumes
     orchestra.dev/cdi-devices:
       where: Node
       by: the leader

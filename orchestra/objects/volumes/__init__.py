@@ -69,6 +69,8 @@ UNLIMITED_SIZE: Final = "orchestra.dev/unlimited-size"
 # value AWAITS_DATA, its volume is still empty, and no pod is scheduled or started with it.
 RESTORING: Final = "orchestra.dev/restoring"
 AWAITS_DATA: Final = "data"
+# The label of a *mount pod*, whose container never starts. It mounts storage for a backup or a restore.
+MOUNT_POD: Final = "orchestra.dev/backup-mount"
 
 # The constants from here to ERASED_ON are annotations of a volume.
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
@@ -257,9 +259,10 @@ def why_held(volume: storage.PersistentVolume) -> str:
     return f'persistentvolume "{name}" is on hold: {annotations[HOLD]}' if HOLD in annotations else ""
 
 
-def why_awaits_data(claim: storage.PersistentVolumeClaim) -> str:
-    """Returns why no pod may start with a claim that is being restored, as in "waits for ...", or ""."""
-    if claim.metadata.annotations.get(RESTORING) != AWAITS_DATA:
+def why_awaits_data(claim: storage.PersistentVolumeClaim, pod: core.Pod | None = None) -> str:
+    """Returns why a pod may not start with a claim that is being restored, as in "waits for ...", or ""."""
+    is_for_restore = pod is not None and MOUNT_POD in pod.metadata.labels
+    if claim.metadata.annotations.get(RESTORING) != AWAITS_DATA or is_for_restore:
         return ""
     return (
         "waits for its data from a backup: if the restore has failed, run it again, or remove the claim's "

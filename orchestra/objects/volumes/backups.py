@@ -2,11 +2,11 @@
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, Literal, NamedTuple
 
 from orchestra.objects import volumes
-from orchestra.pb import meta, storage
+from orchestra.pb import core, meta, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
 
 VOLUMES_PREFIX: Final = "volumes/"
@@ -19,12 +19,29 @@ COMMAND: Final = "orchestra.dev/backup-command"
 CONTAINER: Final = "orchestra.dev/backup-container"
 TIMEOUT: Final = "orchestra.dev/backup-timeout"
 OPTED_OUT: Final = f'{BACKUP} is "false"'
+# Why a backup leaves out a folder that no pod has now.
+IS_MISSING: Final = "it does not exist"
+NEVER_MOUNTED: Final = "no pod has mounted it yet"
 
 # No claim has an underscore in its name.
 _FOLDER_PREFIX: Final = "folder_"
 _DUMP_PREFIX: Final = "dump_"
 
 SourceType = Literal["volume", "folder", "dump"]
+# Whether data has a pod on a node, only a workload or finished pods, or not even that.
+Use = Literal["running", "stopped", "removed"]
+
+
+class PodUse(NamedTuple):
+    """A pod, or one that a workload would create."""
+
+    pod: core.Pod
+    use: Use
+
+
+def most_active(uses: Iterable[Use]) -> Use:
+    found = set(uses)
+    return "running" if "running" in found else "stopped" if "stopped" in found else "removed"
 
 
 class SavedVolume(NamedTuple):
@@ -68,6 +85,13 @@ class DataSource(NamedTuple):
     # Why backups leave it out, or "".
     left_out: str = ""
     folder: HostFolder | None = None
+    # Its name among the choices of its namespace.
+    key: str = ""
+    # The applications and Compose projects that write to it, or else those that read it.
+    applications: frozenset[str] = frozenset()
+    use: Use = "running"
+    # No setting asks for it, and releases before 0.8.0 have left it out.
+    is_default: bool = False
 
     @property
     def title(self) -> str:
@@ -139,6 +163,15 @@ def pattern_below(folder: str, pattern: str) -> str:
     if pattern.startswith(("/", "./")):
         return folder + pattern.removeprefix(".")
     return f"{folder}/**/{pattern}"
+
+
+def destination_files(series: str = "?" * 12) -> list[str]:
+    """Returns the patterns of what scheduled backups write to their destination, by default for any cluster.
+
+    They are recognized by name, because a node may have the destination at any path, or serve its bucket.
+    """
+    stem = f"orchestra-{series}"
+    return [f"{stem}-restic", f"{stem}-????????T??????Z.snapshot", f".{stem}-*.part"]
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:

@@ -12,10 +12,12 @@ from orchestra.objects.pods.phases import FINISHED, PAUSED, STOPPED, requested_s
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.volumes import backups
+from orchestra.objects.volumes.backup_choices import Choices, applications_of, why_left_out
 from orchestra.objects.volumes.backups import DataSource, SavedVolume, settings_of
 from orchestra.objects.volumes.folders import PROJECT_LABEL
 from orchestra.pb import core
 
+NO_POD: Final = "its workload has no running pod"
 _K8UP_COMMAND: Final = "k8up.io/backupcommand"
 _CONTAINER_KEYS: Final = (
     backups.CONTAINER,
@@ -33,17 +35,23 @@ class DumpCommand(NamedTuple):
     timeout_seconds: float
 
 
-def dump_sources(pods: Sequence[core.Pod], templates: Sequence[core.Pod]) -> list[DataSource]:
+def dump_sources(
+    pods: Sequence[core.Pod], templates: Sequence[core.Pod], choices: Mapping[str, Choices]
+) -> list[DataSource]:
     """Returns a dump for each workload with a command, and for each pod of a StatefulSet."""
-    found = {}
-    for template in filter(_has_command, templates):
-        saved = _entry_for(template)
-        found[saved] = DataSource(
-            saved, "dump", backups.describe(saved), "", "its workload has no running pod"
+    running = dumping_pods(pods)
+    found = []
+    for saved, pod in (
+        {_entry_for(each): each for each in filter(_has_command, templates)} | running
+    ).items():
+        key = f"dump/{saved.workload}"
+        applications = applications_of(pod)
+        why = why_left_out(choices.get(saved.namespace, {}), key, [applications], "", is_default=False)
+        source = DataSource(
+            saved, "dump", backups.describe(saved), pod.spec.nodeName, why, None, key, applications
         )
-    for saved, pod in dumping_pods(pods).items():
-        found[saved] = DataSource(saved, "dump", backups.describe(saved), pod.spec.nodeName)
-    return list(found.values())
+        found.append(source if saved in running else source._replace(node="", left_out=why or NO_POD))
+    return found
 
 
 def dumping_pods(pods: Sequence[core.Pod]) -> dict[SavedVolume, core.Pod]:

@@ -4,17 +4,26 @@ Tenants can write pod templates and ConfigMaps that no admitted pod matches. So 
 a node reads a folder only for a namespace whose pods have mounted it there.
 """
 
-import json
 import posixpath
 import re
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.pods.placement import HOSTNAME_LABEL
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.static_pods import MIRROR
-from orchestra.objects.volumes import backups
-from orchestra.objects.volumes.backups import DataSource, SavedVolume, entries_of, pattern_below, settings_of
+from orchestra.objects.volumes import backup_choices, backups
+from orchestra.objects.volumes.backup_choices import IS_EXCLUDED, Choices
+from orchestra.objects.volumes.backups import (
+    DataSource,
+    PodUse,
+    SavedVolume,
+    Use,
+    entries_of,
+    pattern_below,
+    settings_of,
+)
 from orchestra.objects.volumes.host_paths import (
     can_hold_data,
     host_path_of,
@@ -23,32 +32,31 @@ from orchestra.objects.volumes.host_paths import (
     normalized,
 )
 from orchestra.objects.volumes.pauses import MAX_PAUSE
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ProjectPath, project_paths
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
 
-# The label and the ConfigMap's key that `orchestra.compose.conversion` writes.
-PROJECT_LABEL: Final = "orchestra.dev/compose-project"
-LOCATIONS_KEY: Final = "locations.json"
+__all__ = [
+    "LOCATIONS_KEY",
+    "PROJECT_LABEL",
+    "UNKNOWN_NODE",
+    "folder_sources",
+    "is_system_path",
+    "title_in_project",
+]
+
 UNKNOWN_NODE: Final = "no pod mounts it, so its node is unknown"
+OF_SYSTEM: Final = "it belongs to the system"
 _SKIPPED: Final = f"{backups.SKIP_PATHS} names it"
-OLD_AGENT: Final = "the agent of its node is too old to save it"
 # These are listed only if a user asks for them.
 _SYSTEM_PATH: Final = re.compile(
     r"/(etc|usr|var|tmp|var/tmp|var/lib)|/(bin|sbin|boot|lib(64)?|usr/(s?bin|lib\w*|share|src)|opt/cni"
     r"|etc/(localtime|timezone|TZ|hosts|hostname|resolv\.conf|machine-id|os-release|ssl|ca-certificates|cni)"
-    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker|containerd|cni|calico))(/.*)?"
+    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker|containerd|cni|calico)"
+    r"|(etc|opt)/orchestra|var/lib/orchestra(-agent|-restore)?)(/.*)?"
 )
-
-
-class _ProjectPath(NamedTuple):
-    """A bind mount as the Compose file has it, such as `./data`, and the nodes of its machine."""
-
-    source: str
-    nodes: tuple[str, ...]
-
-    @property
-    def is_in_project(self) -> bool:
-        return is_within(self.source, ".")
+# A pod that mounts this is a driver. Its other paths hold the data of claims, or its state on this node.
+_KUBELET_FOLDER: Final = "/var/lib/kubelet"
 
 
 class _Place(NamedTuple):
@@ -65,176 +73,227 @@ class _Mount(NamedTuple):
     title: str
     # All the ways in which the settings may name the folder.
     names: set[str]
-    settings: Mapping[str, str]
-    is_writable: bool = True
+    # None if they are not known.
+    known_settings: Mapping[str, str] | None
+    is_writable: bool
+    applications: frozenset[str]
+    use: Use
+    is_of_driver: bool = False
+
+    @property
+    def settings(self) -> Mapping[str, str]:
+        return self.known_settings or {}
 
     def is_listed_in(self, key: str) -> bool:
         return not self.names.isdisjoint(map(posixpath.normpath, entries_of(self.settings, key)))
 
+    def asks_for(self, path: str) -> bool:
+        """Whether the folder is saved for another reason than the default."""
+        if self.known_settings is None or backups.choice_of(self.settings) is False:
+            return False
+        wants_all = backups.choice_of(self.settings) and not is_system_path(path)
+        return bool(self.project or wants_all or self.is_listed_in(backups.PATHS))
+
 
 def folder_sources(
-    pods: Sequence[core.Pod],
-    templates: Sequence[core.Pod],
+    users: Sequence[PodUse],
     config_maps: Iterable[core.ConfigMap],
-    outdated_nodes: Container[str],
+    nodes: Collection[str],
+    choices: Mapping[str, Choices],
 ) -> list[DataSource]:
-    """Returns the folders that these pods or templates write to, and those of their projects that they read.
-
-    The agents of `outdated_nodes` cannot save folders. That fails a backup only for one that pods write to.
-    """
-    project_paths = dict(each for config_map in config_maps for each in _project_paths(config_map))
-    mounts: dict[_Place, list[_Mount]] = defaultdict(list)
-    for pod in (*pods, *templates):
-        for place, mount in _mounts_of(pod, project_paths):
-            mounts[place].append(mount)
-    located = {(place.namespace, place.path) for place in mounts if place.nodes}
+    """Returns the folders that pods write to, and those of their projects that they read."""
     found = []
-    saved: dict[_Place, HostFolder] = {}
+    saved: dict[_Place, DataSource] = {}
     # The parts of saved folders that are left out.
-    skipped: dict[_Place, HostFolder] = {}
+    skipped: dict[_Place, DataSource] = {}
     names: set[SavedVolume] = set()
     # A folder sorts before those inside it.
-    for place in sorted(mounts):
-        if not place.nodes and (place.namespace, place.path) in located:
-            continue
-        # The settings of a pod that only reads do not overrule those of the writers.
-        deciding = [each for each in mounts[place] if each.is_writable] or mounts[place]
-        is_read_only = not deciding[0].is_writable
-        why = _why_left_out(place, deciding)
-        if is_read_only and any(each in outdated_nodes for each in place.nodes):
-            why = why or OLD_AGENT
-        source = _source(place, deciding, why)
+    for place, mounts in sorted(_mounts_by_place(users, config_maps, nodes).items()):
+        source = _source(place, mounts, choices.get(place.namespace, {}))
         if source.saved in names:
             # Only some of a project's services have moved, so there are two folders with this title.
             entry = backups.folder_entry(place.namespace, place.path, f"{source.node} {place.path}")
             source = source._replace(saved=entry)
         names.add(source.saved)
-        if above := _folder_around(place, skipped):
-            found.append(source._replace(left_out=f"{backups.SKIP_PATHS} names {above.title}"))
+        if above := _source_around(place, skipped):
+            why = f"{backups.SKIP_PATHS} names" if above.left_out == _SKIPPED else "it lies in the excluded"
+            found.append(source._replace(left_out=f"{why} {above.title}"))
             continue
-        assert source.folder is not None
-        outer = _folder_around(place, saved)
-        if outer is not None:
-            relative = place.path.removeprefix(outer.path)
-            if why != _SKIPPED and not (outer.is_read_only and why == backups.OPTED_OUT):
-                if not is_read_only:
-                    outer.nested.append(place.path)
-                outer.excludes.extend(pattern_below(relative, each) for each in source.folder.excludes)
+        if outer := _source_around(place, saved):
+            if _merge(source, outer):
                 continue
-            outer.excludes.append(relative)
-            if why == _SKIPPED:
-                skipped[place] = source.folder
+            if source.left_out in (_SKIPPED, IS_EXCLUDED):
+                skipped[place] = source
         if not source.left_out:
-            saved[place] = source.folder
-        is_noise = is_system_path(place.path) and not any(each.project for each in mounts[place])
+            saved[place] = source
+        is_noise = is_system_path(place.path) and not any(each.project for each in mounts)
         if not (source.left_out and is_noise):
             found.append(source)
-    return [*found, *_folders_of_removed_projects([*pods, *templates], project_paths)]
+    return found
+
+
+def title_in_project(pod: core.Pod, path: str, config_maps: Iterable[core.ConfigMap]) -> str:
+    """Returns a pod's host path as its Compose file has it, such as `./data`, or else the path itself."""
+    wanted = (pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL, ""), path)
+    known = (each for config_map in config_maps for each in project_paths(config_map))
+    return next((each.source for each in known if (each.namespace, each.project, each.path) == wanted), path)
 
 
 def is_system_path(path: str) -> bool:
     return _SYSTEM_PATH.fullmatch(path) is not None
 
 
-def _folders_of_removed_projects(
-    pods: Iterable[core.Pod], project_paths: Mapping[tuple[str, str, str], _ProjectPath]
-) -> Iterator[DataSource]:
-    deployed = {(pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL)) for pod in pods}
-    for (namespace, project, path), known in project_paths.items():
-        if known.is_in_project and can_hold_data(path) and (namespace, project) not in deployed:
-            why = "its Compose project is down: `compose stop` would keep it in the backups"
-            mount = _Mount(project, known.source, set(), {})
-            yield _source(_Place(namespace, known.nodes, path), [mount], why)
+def _merge(inner: DataSource, outer: DataSource) -> bool:
+    """Adapts a saved folder to one inside it. Returns whether that is saved only as a part of it."""
+    assert inner.folder is not None
+    assert outer.folder is not None
+    relative = inner.folder.path.removeprefix(outer.folder.path)
+    # Otherwise a writer of the outer folder has asked for all of it.
+    may_opt_out = outer.folder.is_read_only or outer.is_default
+    if inner.left_out in (_SKIPPED, IS_EXCLUDED) or (may_opt_out and inner.left_out == backups.OPTED_OUT):
+        outer.folder.excludes.append(relative)
+        return False
+    outer.folder.excludes.extend(pattern_below(relative, each) for each in inner.folder.excludes)
+    # A project's folder keeps its name and its history when another service mounts a whole home.
+    if outer.is_default and not inner.is_default and not inner.left_out:
+        return False
+    if not inner.folder.is_read_only:
+        outer.folder.nested.append(inner.folder.path)
+    return True
 
 
-def _project_paths(config_map: core.ConfigMap) -> list[tuple[tuple[str, str, str], _ProjectPath]]:
-    """Returns a project's bind mounts by namespace, project and path."""
-    metadata = config_map.metadata
-    if PROJECT_LABEL not in metadata.labels:
-        return []
-    try:
-        entries = json.loads(config_map.data.get(LOCATIONS_KEY, "[]"))
-        # Protobuf checks that these are valid strings.
-        parsed = [
-            HostFolder(path=each.get("path"), title=each["source"], nodes=each.get("nodes"))
-            for each in entries
-        ]
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-        # The folders are then listed as ordinary host paths, and `compose up` reports the damage.
-        return []
-    project = metadata.labels[PROJECT_LABEL]
-    return [
-        ((metadata.namespace, project, normalized(each.path)), _ProjectPath(each.title, tuple(each.nodes)))
-        for each in parsed
-        if each.path and each.nodes
-    ]
+def _mounts_by_place(
+    users: Sequence[PodUse], config_maps: Iterable[core.ConfigMap], nodes: Collection[str]
+) -> dict[_Place, list[_Mount]]:
+    remembered = [each for config_map in config_maps for each in project_paths(config_map)]
+    known = {(each.namespace, each.project, each.path): each for each in remembered}
+    mounts: dict[_Place, list[_Mount]] = defaultdict(list)
+    for user in users:
+        for place, mount in _mounts_of(user, known):
+            mounts[place].append(mount)
+    used = {(place.namespace, place.path) for place in mounts}
+    deployed = {(pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL)) for pod, _ in users}
+    # Of any other project, it is not known which mounts it still had.
+    deployed |= {(each.namespace, each.project) for each in remembered if each.settings is not None}
+    for each in remembered:
+        is_guessed = each.is_in_project and (each.namespace, each.project) not in deployed
+        is_current = each.settings is not None or is_guessed
+        has_node = not nodes or any(node in nodes for node in each.nodes)
+        if is_current and has_node and (each.namespace, each.path) not in used and can_hold_data(each.path):
+            is_writable = each.settings is not None and not each.is_read_only
+            applications = frozenset((each.project, each.service))
+            if left := _mount(each, [each.target], each.settings, is_writable, applications, "removed"):
+                mounts[_Place(each.namespace, each.nodes, each.path)].append(left)
+    located = {(place.namespace, place.path) for place in mounts if place.nodes}
+    for place in [each for each in mounts if not each.nodes]:
+        if (place.namespace, place.path) in located:
+            del mounts[place]
+        elif len(nodes) == 1:
+            mounts[place._replace(nodes=tuple(nodes))] = mounts.pop(place)
+    return mounts
 
 
 def _mounts_of(
-    pod: core.Pod, project_paths: Mapping[tuple[str, str, str], _ProjectPath]
+    user: PodUse, known_paths: Mapping[tuple[str, str, str], ProjectPath]
 ) -> Iterator[tuple[_Place, _Mount]]:
+    pod = user.pod
     namespace = pod.metadata.namespace
     # Such as the Ingress proxy, with its folder of sockets.
     if namespace == "kube-system" and MIRROR in pod.metadata.annotations:
         return
     project = pod.metadata.labels.get(PROJECT_LABEL, "")
-    for volume in pod.spec.volumes:
-        path = volume.volumeSource.HasField("hostPath") and host_path_of(volume.volumeSource.hostPath)
-        uses = mounts_of_volume(pod.spec, volume.name) if path else []
+    paths = {
+        each.name: host_path_of(each.volumeSource.hostPath)
+        for each in pod.spec.volumes
+        if each.volumeSource.HasField("hostPath")
+    }
+    is_driver = any(is_within(path, _KUBELET_FOLDER) for path in paths.values())
+    for name, path in paths.items():
+        uses = mounts_of_volume(pod.spec, name)
         if not path or not uses:
             continue
         node = pod.spec.nodeName or pod.spec.nodeSelector.get(HOSTNAME_LABEL, "")
-        known = project_paths.get((namespace, project, path))
+        known = known_paths.get((namespace, project, path))
         if known is None or node not in ("", *known.nodes):
-            known = _ProjectPath(path, (node,) if node else ())
+            known = ProjectPath(namespace, project, path, path, (node,) if node else ())
+        targets = [each.mountPath for each in uses]
         is_writable = not all(each.readOnly for each in uses)
-        if not is_writable and (not known.is_in_project or is_system_path(path)):
-            continue
-        names = {path, posixpath.normpath(known.source), *(normalized(each.mountPath) for each in uses)}
-        owner = project if known.is_in_project else ""
-        mount = _Mount(owner, known.source, names, settings_of(pod.metadata), is_writable)
-        yield _Place(namespace, known.nodes, path), mount
+        applications = backup_choices.applications_of(pod)
+        if mount := _mount(known, targets, settings_of(pod.metadata), is_writable, applications, user.use):
+            yield _Place(namespace, known.nodes, path), mount._replace(is_of_driver=is_driver)
 
 
-def _why_left_out(place: _Place, mounts: Sequence[_Mount]) -> str:
+def _mount(
+    known: ProjectPath,
+    targets: Iterable[str],
+    settings: Mapping[str, str] | None,
+    is_writable: bool,
+    applications: frozenset[str],
+    use: Use,
+) -> _Mount | None:
+    """Returns None for a mount that only reads a path outside of its project."""
+    if not is_writable and (not known.is_in_project or is_system_path(known.path)):
+        return None
+    names = {known.path, posixpath.normpath(known.source), *map(normalized, targets)}
+    project = known.project if known.is_in_project else ""
+    return _Mount(project, known.source, names, settings, is_writable, applications, use)
+
+
+def _why_left_out(path: str, mounts: Sequence[_Mount]) -> str:
+    """Returns the answer of the pods' settings."""
     if any(each.is_listed_in(backups.SKIP_PATHS) for each in mounts):
         return _SKIPPED
     # A pod that opts out does not decide for the others that write to the folder.
     willing = [each for each in mounts if backups.choice_of(each.settings) is not False]
     if not willing:
         return backups.OPTED_OUT
-    for each in willing:
-        wants_all = backups.choice_of(each.settings) and not is_system_path(place.path)
-        if each.project or wants_all or each.is_listed_in(backups.PATHS):
-            return "" if place.nodes else UNKNOWN_NODE
-    where = "service the label" if PROJECT_LABEL in willing[0].settings else "pod the annotation"
-    return f"it is a path of the host: to save it, give its {where} {backups.PATHS}={place.path}"
+    is_of_system = is_system_path(path) or all(each.is_of_driver for each in willing)
+    return OF_SYSTEM if is_of_system and not any(each.asks_for(path) for each in willing) else ""
 
 
-def _source(place: _Place, mounts: Sequence[_Mount], left_out: str) -> DataSource:
+def _source(place: _Place, all_mounts: Sequence[_Mount], choices: Choices) -> DataSource:
+    # The settings of a pod that only reads do not overrule those of the writers.
+    mounts = [each for each in all_mounts if each.is_writable] or all_mounts
     project, title = max((each.project, each.title) for each in mounts)
     node = min(place.nodes, default="")
+    key = backup_choices.folder_key(project, title if project else place.path)
+    use = backups.most_active(each.use for each in mounts)
+    is_default = not any(each.asks_for(place.path) for each in mounts)
+    patterns = {pattern for each in mounts for pattern in entries_of(each.settings, backups.EXCLUDE)}
     folder = HostFolder(
         namespace=place.namespace,
         path=place.path,
         nodes=place.nodes,
         title=title,
         is_read_only=not any(each.is_writable for each in mounts),
-        excludes=sorted(
-            {pattern for each in mounts for pattern in entries_of(each.settings, backups.EXCLUDE)}
-        ),
+        excludes=[*sorted(patterns), *backup_choices.excluded_parts(choices, key)],
         max_pause=next(filter(None, (each.settings.get(MAX_PAUSE) for each in mounts)), ""),
+        is_optional=use == "removed" or (use == "stopped" and is_default),
     )
+    writers = [each.applications for each in mounts]
+    by_settings = _why_left_out(place.path, mounts)
+    why = backup_choices.why_left_out(choices, key, writers, by_settings, is_default=is_default)
     # A project's folder keeps its name, and so its repository, when the project moves.
     identity = f"{project} {title}" if project else f"{node} {place.path}"
     saved = backups.folder_entry(place.namespace, title.strip("./") or project, identity)
-    return DataSource(saved, "folder", backups.describe(saved, folder), node, left_out, folder)
+    return DataSource(
+        saved,
+        "folder",
+        backups.describe(saved, folder),
+        node,
+        why or ("" if node else UNKNOWN_NODE),
+        folder,
+        key,
+        frozenset().union(*writers),
+        use,
+        is_default,
+    )
 
 
-def _folder_around(place: _Place, folders: Mapping[_Place, HostFolder]) -> HostFolder | None:
+def _source_around(place: _Place, sources: Mapping[_Place, DataSource]) -> DataSource | None:
     path = place.path
     while path := path.rpartition("/")[0]:
-        outer = folders.get(place._replace(path=path))
+        outer = sources.get(place._replace(path=path))
         if outer is not None:
             return outer
     return None

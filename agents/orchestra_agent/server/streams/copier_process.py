@@ -52,7 +52,13 @@ class Pause:
 
 
 async def run_copier(
-    call: StreamCall, home: Path, command: CopyCommand, thresholds: Sequence[int], pause: Pause
+    call: StreamCall,
+    home: Path,
+    command: CopyCommand,
+    thresholds: Sequence[int],
+    pause: Pause,
+    *,
+    mount_namespace: str = "",
 ) -> bytes:
     """Runs the copier, and returns its serialized CopyResult. See `copier/__main__.py` for the protocol."""
     if command.ByteSize() > _COMMAND_BYTES_MAX:
@@ -64,6 +70,7 @@ async def run_copier(
         control, copier_control = map(stack.enter_context, socket.socketpair())
         data, copier_data = map(stack.enter_context, socket.socketpair())
         process = await asyncio.create_subprocess_exec(
+            *(("nsenter", f"--mount={mount_namespace}", "--") if mount_namespace else ()),
             *(sys.executable, "-P", "-X", "utf8", "-m", "orchestra_agent.volumes.copier"),
             *(str(home), str(pause.lock), str(copier_control.fileno()), *arguments),
             stdin=copier_data.fileno(),

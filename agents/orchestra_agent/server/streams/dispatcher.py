@@ -157,7 +157,7 @@ class StreamServer:
         if message.open_stream.copy:
             from orchestra_agent.server.streams import volume_copies
 
-            await volume_copies.run_command(call, message.open_stream.copy, self._context())
+            await volume_copies.run_command(call, message.open_stream.copy, self._context(), self._pod)
             return
         if message.open_stream.HasField("fault"):
             await call.send(data=await self._execute_fault(message.open_stream.fault))

@@ -3,25 +3,36 @@
 import asyncio
 import contextlib
 import os
+import re
 import stat
 from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
+from orchestra_agent.pods.containers.private_paths import find_private_paths
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import work_folder_of
+from orchestra_agent.volumes.copier.live.measuring import measure
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
 
 _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_UP)
+# These are hidden from containers, but are the user's data.
+_NO_STATE: Final = (".ssh", ".kube")
+_REMOTE_FILE_SYSTEMS: Final = re.compile(
+    r"nfs\d?|cifs|smb\d?|ceph|9p|virtiofs|afs|lustre|gfs2|ocfs2|beegfs"
+    # These serve local disks. Most other FUSE file systems are clients, such as sshfs and rclone.
+    r"|fuse(?!blk|\.(mergerfs|bindfs|gocryptfs|shfs|fuse-overlayfs)$).*"
+)
 
 
 async def run_command(call: StreamCall, command: CopyCommand, context: WorkerContext) -> None:
@@ -29,10 +40,12 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
     try:
         only_reads = command.host_folder.is_read_only and command.verb in _READING_VERBS
         folder = await asyncio.to_thread(_Folder, command.host_folder, context, only_reads=only_reads)
+        if folder.why_no_data and command.verb != CopyCommand.LOOK:
+            raise OrchestraError(f"{command.host_folder.path}: {folder.why_no_data}")
         result = CopyResult()
         match command.verb:
             case CopyCommand.LOOK:
-                result = await asyncio.to_thread(folder.look)
+                result = await asyncio.to_thread(folder.look, command)
             case CopyCommand.HOLD:
                 await folder.hold(call)
             case CopyCommand.MARK_RESTORED:
@@ -60,12 +73,31 @@ class _Folder:
         self._is_allowed = is_recorded or folder.is_volume or folder.is_approved
         self._data_dir = os.path.realpath(context.settings.data_dir)
         self._real = self._records.resolve(normalized(folder.path), only_reads=only_reads)
-        if not can_hold_data(self._real) or is_within(self._real, self._data_dir):
-            raise OrchestraError(f"{folder.path} belongs to the system or to the agent")
+        hidden = find_private_paths(context.settings).state
+        state = {each for each in hidden if os.path.basename(each) not in _NO_STATE}
+        # Orchestra's state inside the folder, as paths from its top.
+        self._state = sorted(each.removeprefix(self._real) for each in state if is_within(each, self._real))
+        self.why_no_data = self._why_no_data()
 
-    def look(self) -> CopyResult:
+    def _why_no_data(self) -> str:
+        is_own = any(is_within(self._real, each) for each in (self._data_dir, *private_paths.STANDARD_PATHS))
+        if is_own or "" in self._state or not can_hold_data(self._real):
+            return "it belongs to the system or to Orchestra"
+        is_special = os.path.exists(self._real) and not (
+            os.path.isdir(self._real) or os.path.isfile(self._real)
+        )
+        return "it is neither a folder nor a file" if self._is_allowed and is_special else ""
+
+    def look(self, command: CopyCommand) -> CopyResult:
+        if self.why_no_data:
+            return CopyResult(why_no_data=self.why_no_data)
         result = CopyResult()
         if self._is_allowed:
+            if command.measure_seconds and os.path.exists(self._real):
+                command.excludes.extend(self._state)
+                result = measure(self._real, command)
+            mount = mountinfo.mount_of(str(self._nearest_existing()))
+            result.is_remote = mount is not None and bool(_REMOTE_FILE_SYSTEMS.fullmatch(mount.type))
             result.kept = os.path.exists(self._real)
             result.is_empty = not result.kept or is_empty(self._real)
             result.host_folder.path = self._folder.path
@@ -115,8 +147,9 @@ class _Folder:
 
     def _check_replaceable(self) -> None:
         refusal = f"{self._folder.path} cannot be replaced"
-        if is_within(self._data_dir, self._real):
-            raise OrchestraError(f"{refusal}: it has the agent's data directory")
+        has_master = any(os.path.exists(f"{self._real}{each}/master.keys") for each in self._state)
+        if has_master or is_within(self._data_dir, self._real):
+            raise OrchestraError(f"{refusal}: it has the data directory of an agent or a master")
         for point in mounts_below(Path(self._real)):
             if point != self._real or self._folder.is_file:
                 raise OrchestraError(f"{refusal} while something is mounted at {mountinfo.printable(point)}")
@@ -136,8 +169,6 @@ class _Folder:
         return next(filter(Path.exists, (path, *path.parents)))
 
     async def save(self, call: StreamCall, command: CopyCommand) -> CopyResult:
-        if is_within(self._data_dir, self._real):
-            command.excludes.append(self._data_dir.removeprefix(self._real))
         result = await self._run_copier(call, command, self._data_dir)
         if outside := await asyncio.to_thread(self._nested_links):
             problem = f"{', '.join(outside)} is saved only as a symbolic link: mount its target instead"
@@ -166,6 +197,7 @@ class _Folder:
         await asyncio.to_thread(self._records.expire_caches, in_use=self._folder.path)
         # The copier follows no link in this path.
         command.source = self._real
+        command.excludes.extend(self._state)
         thresholds = await asyncio.to_thread(disk_thresholds, Path(written), self._context.settings.eviction)
         with contextlib.closing(Pause(self._context, self._writers)) as pause:
             home = self._records.home(self._folder.path)

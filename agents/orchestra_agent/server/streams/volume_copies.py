@@ -19,6 +19,7 @@ not at all times. Commands that use it wait for the mount.
 
 import asyncio
 import contextlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +33,7 @@ from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.pods.context import WorkerContext
+from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
@@ -142,7 +144,9 @@ def _make_home(home: Path, data_dir: Path) -> None:
         SystemDisk().sync_directory(folder)
 
 
-async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) -> None:
+async def run_command(
+    call: StreamCall, encoded: bytes, context: WorkerContext, worker_of: Callable[[str], PodWorker]
+) -> None:
     """Waits until an encoded CopyCommand is safe, runs a copier for it, and sends the result on `call`.
 
     Raises: OrchestraError.
@@ -152,6 +156,11 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
         from orchestra_agent.server.streams import folder_copies
 
         await folder_copies.run_command(call, command, context)
+        return
+    if command.HasField("mount"):
+        from orchestra_agent.server.streams import mount_copies
+
+        await mount_copies.run_command(call, command, worker_of(command.mount.pod_uid))
         return
     catalog = context.volumes
     settings = context.settings
@@ -173,6 +182,12 @@ async def run_command(call: StreamCall, encoded: bytes, context: WorkerContext) 
         check = CopyCommand(verb=CopyCommand.CHECK, volume=command.volume, uid=command.uid)
         await _until_safe(check, catalog, node=settings.name)
     try:
+        if command.measure_seconds:
+            from orchestra_agent.volumes.copier.live.measuring import measure
+
+            measured = await asyncio.to_thread(measure, str(home / volumes.DATA_FOLDER), command)
+            await call.send(result=measured.SerializeToString())
+            return
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT, CopyCommand.RECOVER):
             await asyncio.to_thread(_make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.

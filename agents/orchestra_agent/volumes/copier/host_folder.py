@@ -1,4 +1,4 @@
-"""Saves and replaces a host folder, whose real path is the command's `source`.
+"""Saves and replaces a host folder or a pod's mount, whose real path is the command's `source`.
 
 A restore writes beside the folder, and then renames. A mount point cannot be renamed, so there it writes
 inside, and moves the entries. Meanwhile the agent lets no pod write in the folder or above it.
@@ -21,6 +21,7 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HostFolder
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX, stem_of, work_folder_of
 from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.kept_files import carry_over
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.sender import send_tree
@@ -72,7 +73,8 @@ def _pinned(path: Path) -> Iterator[Path]:
 def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int]) -> CopyResult:
     path = Path(command.source)
     _make_parents(path, command.host_folder.parents)
-    work = work_folder_of(path)
+    # A driver may link to its folder instead of mounting it, and that must not be renamed either.
+    work = path / WORK_SUFFIX if command.HasField("mount") else work_folder_of(path)
     remove_tree(work)
     # This fails if a pod has left a symbolic link there.
     work.mkdir(mode=0o700)
@@ -89,6 +91,8 @@ def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int
         restored.mkdir(mode=0o700)
         receive_tree(frames.replaying(), restored, work / "hashes", budget)
         aside = install(path, _only_file(restored) if command.host_folder.is_file else restored)
+    if aside.is_dir() and path.is_dir():
+        carry_over(aside, path, command.excludes)
     if aside.is_dir() and not any(aside.iterdir()):
         aside.rmdir()
     sync_directory(work.parent)

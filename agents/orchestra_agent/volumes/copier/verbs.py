@@ -57,7 +57,7 @@ def run_command(
     volume's pods. `thresholds` are the free bytes and inodes below which the node evicts pods. A received
     copy must leave that much free.
     """
-    if command.HasField("host_folder"):
+    if command.HasField("host_folder") or command.HasField("mount"):
         from orchestra_agent.volumes.copier import host_folder
 
         return host_folder.run_command(command, path, frames, copy_policy(command, pause), thresholds)

@@ -135,6 +135,13 @@ class FolderRecords:
             if home.stat().st_mtime < time.time() - _CACHE_SECONDS:
                 remove_tree(home / STAGING_FOLDER)
 
+    def cache_home(self, name: str) -> Path:
+        """Creates the directory for the caches of storage that is no folder of the node. Raises: OSError."""
+        self._top.mkdir(mode=0o700, exist_ok=True)
+        self.home(name).mkdir(mode=0o700, exist_ok=True)
+        self.expire_caches(in_use=name)
+        return self.home(name)
+
     def _write(self, file: Path, text: str) -> None:
         self._top.mkdir(mode=0o700, exist_ok=True)
         file.parent.mkdir(mode=0o700, exist_ok=True)

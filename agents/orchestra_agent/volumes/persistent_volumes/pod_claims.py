@@ -53,7 +53,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     if volumes.is_foreign_ephemeral_claim(claim, pod):
         raise VolumeFailure(f"{title} was not created for this pod")
     # The scheduler checks this too, but a pod may name its node itself.
-    if why := volumes.why_awaits_data(claim):
+    if why := volumes.why_awaits_data(claim, pod):
         raise VolumeFailure(f"{title} {why}")
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:

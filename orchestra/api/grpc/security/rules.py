@@ -201,6 +201,8 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "Enable": _admin_rule("update", "backupsettings"),
         "Disable": _admin_rule("delete", "backupsettings"),
         "CheckMaster": _admin_rule("get", "backupsettings"),
+        "GetPreview": _admin_rule("get", "backupsettings"),
+        "Choose": _admin_rule("update", "backupsettings"),
     },
     # A fault stops the pods of all tenants, and a probe reaches their Services.
     "faults.v1.Faults": {

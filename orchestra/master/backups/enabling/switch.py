@@ -96,6 +96,9 @@ class BackupSwitch:
             raise PreconditionFailed(f"{'; '.join(found)}. Nothing was changed")
         setting = request.setting if request.HasField("setting") else await self._stored_setting()
         await self._try_out(self._validated(setting))
+        if await record.read_record(self.store) is None:
+            # The user has just been shown all that backups save.
+            await progress.note_full_coverage(self.store)
         # Beginning a series deletes the request, so that comes first.
         await progress.load_progress(self.store, self.cluster, guards=())
         ledger = await progress.read_ledger(self.store, self.cluster)

@@ -1,10 +1,18 @@
 """Enters sources and their copies in the ledger, which is changed in place, and decides which are good."""
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, MutableSequence
+from collections.abc import Callable, Collection, Iterable, MutableSequence
 from typing import Final, TypeVar
 
-from orchestra.objects.volumes.backups import DataSource, SavedVolume, describe, title_of
+from orchestra.objects.volumes.backups import (
+    IS_MISSING,
+    NEVER_MOUNTED,
+    DataSource,
+    SavedVolume,
+    describe,
+    title_of,
+)
+from orchestra.objects.volumes.dumps import NO_POD
 from orchestra.objects.volumes.folders import UNKNOWN_NODE
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
 
@@ -102,7 +110,24 @@ def enroll(ledger: Ledger, present: Collection[SavedVolume]) -> dict[SavedVolume
 
 def is_stopped(data: DataSource) -> bool:
     """Whether backups leave a source out only because its workload has no pod."""
-    return bool(data.left_out) and (data.type == "dump" or data.left_out.startswith(UNKNOWN_NODE))
+    return data.left_out.startswith((NO_POD, UNKNOWN_NODE, IS_MISSING, NEVER_MOUNTED))
+
+
+def absence_key(data: DataSource) -> str:
+    """Returns a folder's key in `Ledger.absences`. It changes when a pod starts with it."""
+    return f"{name_of(data.saved)} {data.use}"
+
+
+def with_absences(inventory: Iterable[DataSource], ledger: Ledger) -> list[DataSource]:
+    """Marks the folders without data as left out. Those of removed workloads are no data at all."""
+    found = []
+    for data in inventory:
+        why = "" if data.left_out else ledger.absences.get(absence_key(data), "")
+        if not why:
+            found.append(data)
+        elif data.use != "removed":
+            found.append(data._replace(left_out=why))
+    return found
 
 
 def mark_gone(

@@ -8,6 +8,7 @@ from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.volumes.claim_sources import UNREADABLE
 from orchestra.objects.volumes.inventory import DataSource
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source, SourceReport
 
@@ -112,6 +113,11 @@ def notes(
         yield f"The data of {names} is not backed up, because {why}. {_how_to_include(settings)}"
     if settings is None:
         return
+    unreadable = [
+        _in_words(each.saved.namespace, each) for each in inventory if each.left_out.startswith(UNREADABLE)
+    ]
+    if unreadable and not why:
+        yield f"Backups cannot save {abbreviate_names(unreadable)}: `orchestra backup status` says why."
     repaired = [each for each in ledger.sources if now < each.repaired + REMEMBERED_SECONDS]
     sound = [_in_words(each.namespace, each) for each in repaired if not each.HasField("damage")]
     if names := abbreviate_names(sound):

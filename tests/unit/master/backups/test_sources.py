@@ -32,20 +32,32 @@ def folders(objects):
     return {each.folder.title: each for each in sources_of(objects)}
 
 
-def test_only_a_projects_mounts_are_saved_and_the_systems_are_not_listed():
-    mounts = "./data:/d, ./conf:/c:ro, ../up:/u, /ro:/r:ro, /mnt/a:/a, /mnt/b:/b, /etc/localtime:/t, /run/x:/x, /var/log:/l"
-    found = folders(project(service(f"volumes: [{mounts}], labels: {{{backups.PATHS}: /b}}")))
-    assert {title: not each.left_out for title, each in found.items()} == {
-        "./data": True,
-        "./conf": True,
-        "../up": False,
-        "/mnt/a": False,
-        "/mnt/b": True,
+def test_all_writable_mounts_are_saved_and_the_systems_are_not_listed():
+    mounts = "./data:/d, ./conf:/c:ro, ../up:/u, /ro:/r:ro, /mnt/a:/a, /var/cache/b:/b, /etc/localtime:/t"
+    system = "/run/x:/x, /var/log:/l, /var/lib/orchestra:/o"
+    found = folders(project(service(f"volumes: [{mounts}, {system}], labels: {{{backups.PATHS}: /b}}")))
+    assert {title: (each.left_out, each.is_default) for title, each in found.items()} == {
+        "./data": ("", False),
+        "./conf": ("", False),
+        "../up": ("", True),
+        "/mnt/a": ("", True),
+        "/var/cache/b": ("", False),
     }
-    assert f"{backups.PATHS}=/mnt/a" in found["/mnt/a"].left_out
 
 
-def test_a_reader_neither_overrules_a_writers_choice_nor_fails_on_an_old_agent():
+def test_a_whole_home_neither_swallows_a_projects_folder_nor_overrules_its_labels():
+    text = f"""
+        services:
+          a: {{image: a, volumes: [/srv:/srv, /srv/more:/more]}}
+          b: {{image: a, volumes: [./data:/d]}}
+          c: {{image: a, volumes: [./off:/d], labels: {{{backups.BACKUP}: "false"}}}}
+        """
+    found = folders(project(text, directory="/srv/shop"))
+    assert [title for title, each in found.items() if not each.left_out] == ["/srv", "./data"]
+    assert (found["/srv"].folder.excludes, found["/srv"].folder.nested) == (["/shop/off"], ["/srv/more"])
+
+
+def test_a_reader_does_not_overrule_a_writers_choice():
     objects = project(f"""
         services:
           a: {{image: a, volumes: [./off:/o, ./site/tmp:/t], labels: {{{backups.BACKUP}: "false"}}}}
@@ -57,9 +69,6 @@ def test_a_reader_neither_overrules_a_writers_choice_nor_fails_on_an_old_agent()
     found = folders(objects)
     assert [title for title, each in found.items() if not each.left_out] == ["./data", "./site"]
     assert (found["./site"].folder.is_read_only, found["./site"].folder.excludes) == (True, ["/tmp"])
-    old = node("n1")
-    old.status.nodeInfo.kubeletVersion = "v1.34.0+orchestra.0.6.0"
-    assert [title for title, each in folders([*objects, old]).items() if not each.left_out] == ["./data"]
 
 
 def test_shared_and_nested_mounts_are_saved_once_with_their_exclusions():
@@ -124,7 +133,21 @@ def test_a_folder_keeps_its_name_when_its_project_moves_or_is_down():
     (moved,) = sources_of(project(text, directory="/srv/shop"))
     (down,) = sources_of(each for each in project(text) if isinstance(each, core.ConfigMap))
     assert first.saved == moved.saved == down.saved
-    assert "is down" in down.left_out
+    assert (down.left_out, down.folder.is_optional, first.folder.is_optional) == ("", True, False)
+
+
+def test_a_project_that_is_down_keeps_its_labels_and_forgets_former_mounts():
+    labels = f"labels: {{{backups.SKIP_PATHS}: /t, {backups.EXCLUDE}: '*.tmp'}}"
+    before = project(service("volumes: [./old:/o]"))
+    mounts = "./data:/d, ./thumbnails:/t, /mnt/a:/a, /mnt/films:/f:ro"
+    objects = project(service(f"volumes: [{mounts}], {labels}"), after=before)
+    found = folders(each for each in objects if isinstance(each, core.ConfigMap))
+    assert {title: not each.left_out for title, each in found.items()} == {
+        "./data": True,
+        "./thumbnails": False,
+        "/mnt/a": True,
+    }
+    assert found["./data"].folder.excludes == ["*.tmp"]
 
 
 @pytest.mark.parametrize(
@@ -132,10 +155,14 @@ def test_a_folder_keeps_its_name_when_its_project_moves_or_is_down():
     [
         (None, "", ""),
         (None, "false", '"false"'),
-        ({"csi": {"driver": "disks"}}, "true", "CSI driver disks"),
-        ({"nfs": {"server": "nas"}}, "", "NFS server nas"),
-        ({"local": {"path": "/dev/sdb"}}, "true", "on a device"),
-        ({"hostPath": {"path": "/srv"}}, "", "orchestra.dev/backup=true"),
+        ({"csi": {"driver": "disks"}}, "", ""),
+        ({"csi": {"driver": "disks"}}, "false", '"false"'),
+        ({"nfs": {"server": "nas"}}, "", ""),
+        ({"local": {"path": "/dev/sdb"}}, "", ""),
+        ({"local": {"path": "/dev/sdb"}}, "Block", "block device"),
+        ({"iscsi": {"iqn": "a"}}, "true", "cannot mount"),
+        ({"hostPath": {"path": "/srv"}}, "", ""),
+        ({"hostPath": {"path": "/var/log"}}, "", "system"),
         ({"local": {"path": "/srv"}}, "true", ""),
     ],
 )
@@ -145,6 +172,7 @@ def test_each_volume_is_saved_or_says_why_not(source, choice, why):
         metadata={"name": "pv"}, spec={"claimRef": reference, "persistentVolumeSource": source}
     )
     volumes.set_node(volume, "n1")
+    volume.spec.volumeMode = "Block" if choice == "Block" else "Filesystem"
     if source is None:
         volumes.set_home(volume, "volumes")
         volume.metadata.annotations.update(

@@ -1,0 +1,1 @@
+"""Backs up and restores NFS exports, CSI volumes and devices through the mounts of pods, on the leader."""
