@@ -63,6 +63,8 @@ spec:
     metadata:
       labels: {app: frontend}
     spec:
+      # The program does not handle SIGTERM.
+      terminationGracePeriodSeconds: 2
       containers:
         - name: page
           image: python:3-slim

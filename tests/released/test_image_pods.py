@@ -24,6 +24,7 @@ apiVersion: v1
 kind: Pod
 metadata: {name: p}
 spec:
+  terminationGracePeriodSeconds: 1
   containers:
   - name: c
     image: box:1

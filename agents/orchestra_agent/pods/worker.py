@@ -421,7 +421,11 @@ class PodWorker(MessageActor[Message]):
                 self._spawn(self._provisioner.close(after=(self._discarding, self._opening)))
             case instructions.SignalContainer():
                 name = self._runner.name(instruction.container, instruction.run)
-                self._spawn(self._stop_container(self._context.runtime.signal(name, instruction.number)))
+                container = self.state.container(instruction.container)
+                assert container is not None
+                grace_s = container.grace_left_s(self._now().monotonic_ns)
+                signalling = self._context.runtime.signal(name, instruction.number, grace_s)
+                self._spawn(self._stop_container(signalling))
             case instructions.KillContainer():
                 name = self._runner.name(instruction.container, instruction.run)
                 self._spawn(self._stop_container(self._context.runtime.kill(name)))

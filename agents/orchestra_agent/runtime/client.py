@@ -139,7 +139,11 @@ class SpawnerClient:
         ) -> replies.SubscribeReply: ...
         @overload
         async def call(
-            self, op: Literal["signal", "forward_signal"], **fields: Unpack[requests.SignalRequest]
+            self, op: Literal["signal"], **fields: Unpack[requests.StopRequest]
+        ) -> replies.Reply: ...
+        @overload
+        async def call(
+            self, op: Literal["forward_signal"], **fields: Unpack[requests.SignalRequest]
         ) -> replies.Reply: ...
         @overload
         async def call(

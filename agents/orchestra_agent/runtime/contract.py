@@ -11,6 +11,7 @@ of an older release.
 - Unlike in Kubernetes, a container need not have an image: it can run a program installed on the node.
 """
 
+import math
 from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -445,13 +446,11 @@ class Runtime(Protocol):
         """Starts a container; returns once its program runs."""
         ...
 
-    async def signal(self, container: str, number: int) -> None:
+    async def signal(self, container: str, number: int, grace_s: float = math.inf) -> None:
         """Sends the main process its stop signal. Does nothing if that process has ended.
 
-        The kernel drops a signal for which PID 1 has no handler, so such a container would not stop. The
-        runtime then kills it without waiting out the grace period, as soon as its other processes have ended.
-        It does not wait for probes, hooks and `kubectl exec`, nor for the programs `sleep` and `tail`, with
-        which scripts often keep a container alive.
+        The kernel drops a signal for which PID 1 has no handler. The runtime kills such a container as soon
+        as it is certain to do nothing in the rest of `grace_s`, as with `sleep infinity`.
         """
         ...
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import math
 import os
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -342,8 +343,8 @@ class LocalRuntime:
         if self._knows_views:
             await self._client.call("hide", private=private, sockets=sockets)
 
-    async def signal(self, container: str, number: int) -> None:
-        await self._client.call("signal", container=container, signal=number)
+    async def signal(self, container: str, number: int, grace_s: float = math.inf) -> None:
+        await self._client.call("signal", container=container, signal=number, grace_s=grace_s)
 
     async def kill(self, container: str) -> None:
         await self._client.call("kill", container=container)

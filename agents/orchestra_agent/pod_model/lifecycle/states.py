@@ -211,6 +211,9 @@ class ContainerState:
         """Whether the container is starting, running or stopping."""
         return self.phase in (Phase.STARTING, Phase.RUNNING) or self.is_stopping
 
+    def grace_left_s(self, monotonic_ns: int) -> float:
+        return max(0, self.grace_ends_ns - monotonic_ns) / NS_PER_SECOND
+
     @property
     def is_stopping(self) -> bool:
         """Whether the container's stop has begun, and it has not exited yet."""

@@ -66,7 +66,8 @@ async def _repeat_stop_signals(
         name = f"{uid}/{container.plan.name}/{container.run}"
         running = recovered.running.get(name)
         if container.phase is Phase.STOPPING and running is not None and not running.signalled:
-            await context.runtime.signal(name, container.stop_signal)
+            grace_s = container.grace_left_s(context.clock.monotonic_ns())
+            await context.runtime.signal(name, container.stop_signal, grace_s)
 
 
 def _missed_events(

@@ -32,7 +32,7 @@ _LIST: requests.ListOptions = {"agent": "", "try_users": False}
 # The default keys of each operation that has any.
 _BY_OPERATION: dict[str, Mapping[str, object]] = {
     "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
-    "bequeath": _DEATH_NOTICE, "list": _LIST,
+    "bequeath": _DEATH_NOTICE, "list": _LIST, "signal": {"grace_s": float("inf")},
 }  # fmt: skip
 
 _SECURITY: request_parts.SecuritySettings = {

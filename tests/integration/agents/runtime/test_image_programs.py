@@ -89,7 +89,7 @@ async def output(machine, root, script, name="main", pod="p", security=USUAL, **
 async def stopped(machine, root, argv):
     await machine.start("p", argv, root=root, security=USUAL, stdin=True)
     await machine.until_said("p", "up")
-    await machine.runtime.signal("p/main/1", signal.SIGTERM)
+    await machine.runtime.signal("p/main/1", signal.SIGTERM, 500)
 
 
 async def test_the_program_is_pid_1_unless_it_shares_a_namespace(machine, root):
@@ -108,18 +108,53 @@ async def test_the_program_is_pid_1_unless_it_shares_a_namespace(machine, root):
     [
         ["sh", "-c", "echo up; exec sleep 1000"],
         ["sh", "-c", "while echo up; do sleep 1000; done"],
-        ["sh", "-c", "echo up; while :; do :; done"],
-        # As Node.js does.
-        ["signals", "again"],
+        ["sh", "-c", "echo up; busybox sleep 1h & wait"],
+        ["sh", "-c", "echo up; tail -f /dev/null; echo"],
     ],
 )
-async def test_pid_1_without_a_handler_ends_of_its_stop_signal(machine, root, argv):
+async def test_an_idle_pid_1_without_a_handler_ends_of_its_stop_signal(machine, root, argv):
     await stopped(machine, root, argv)
     found = await machine.exit()
     assert (found.code, found.signal) == (143, 15)
 
 
-@pytest.mark.parametrize(("way", "code"), [("waits", 7), ("once", 7), ("crashes", 139)])
+@pytest.mark.parametrize(
+    "script",
+    [
+        "echo up; read line; echo done",
+        "sleep 1000 & echo up; until read -t 0.1 line; do sleep 0.01; done; echo done",
+        "echo up; exec awk '{print \"done\"; exit}'",
+    ],
+)
+async def test_a_working_pid_1_without_a_handler_finishes_its_task(machine, root, script):
+    await stopped(machine, root, ["sh", "-c", script])
+    assert (await machine.runtime.exec_sync("p/main/1", ["true"], 100)).code == 0
+    os.write(task := await machine.runtime.attach("p/main/1"), b"task\n")
+    os.close(task)
+    await machine.runtime.close_stdin("p/main/1")
+    assert ((await machine.exit()).code, machine.said("p")) == (0, "up\ndone")
+
+
+async def test_a_shell_goes_on_after_a_sleep_that_ends_in_its_grace_period(machine, root):
+    await stopped(machine, root, ["sh", "-c", "sleep 400 & echo up; wait; echo done"])
+    assert (await machine.runtime.exec_sync("p/main/1", ["true"], 100)).code == 0
+    await machine.runtime.exec_detached("p/main/1", ["killall", "sleep"], None)
+    assert ((await machine.exit()).code, machine.said("p").split()[-1]) == (0, "done")
+
+
+async def test_a_command_in_a_sleeping_container_finishes(machine, root):
+    await machine.start("p", SLEEP, root=root, security=USUAL)
+    command = await machine.runtime.exec("p/main/1", ["grep", "-q", "task"], CommandStreams(stdin=True))
+    await machine.runtime.signal("p/main/1", signal.SIGTERM, 500)
+    assert (await machine.runtime.exec_sync("p/main/1", ["true"], 100)).code == 0
+    os.write(command.streams[0], b"task\n")
+    for fd in command.streams:
+        os.close(fd)
+    assert (await machine.exit()).code == 143
+
+
+# "again" is what Node.js does without a handler of the program.
+@pytest.mark.parametrize(("way", "code"), [("waits", 7), ("once", 7), ("again", 7), ("crashes", 139)])
 async def test_pid_1_that_takes_its_stop_signal_has_its_grace(machine, root, way, code):
     await stopped(machine, root, ["signals", way])
     await machine.until_said("p", "stopping")

@@ -116,8 +116,6 @@ class SpawnedProcess(Serializable):
         # Whether the spawner has sent the container its stop signal, and that signal's number.
         self.signalled = False
         self.stop_signal = 0
-        # If `is_pid_1`: whether the stop signal was delivered to a signal handler of the process.
-        self.has_handled_stop = False
         # If `is_pid_1`: whether the spawner has killed the process because the kernel discarded the stop
         # signal. The kernel does that if a PID 1 has no handler for the signal.
         self.killed_for_stop = False

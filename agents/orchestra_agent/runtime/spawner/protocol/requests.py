@@ -218,9 +218,16 @@ class SubscribeRequest(ContainerRequest):
 
 
 class SignalRequest(ContainerRequest):
-    """`signal` sends a container's main process its stop signal. `forward_signal` implies no stop."""
+    """`forward_signal` sends a container's main process a signal that implies no stop."""
 
     signal: int
+
+
+class StopRequest(SignalRequest):
+    """`signal` sends a container's main process its stop signal."""
+
+    # The seconds until the agent kills the container. The default is infinity.
+    grace_s: float
 
 
 class LimitRequest(TypedDict):

@@ -355,11 +355,11 @@ class Spawner(state.Serializable):
             self._supervisor.hang_up(process)
         return {"ok": True}
 
-    def _do_signal(self, request: requests.SignalRequest) -> replies.Reply:
+    def _do_signal(self, request: requests.StopRequest) -> replies.Reply:
         process = self._supervisor.processes[request["container"]]
         self._supervisor.release(process)
         if process.wait_status is None:
-            self._supervisor.stop(process, request["signal"])
+            self._supervisor.stop(process, request["signal"], request["grace_s"])
         return {"ok": True}
 
     def _do_forward_signal(self, request: requests.SignalRequest) -> replies.Reply:

@@ -38,10 +38,6 @@ _RECHECK_MAX_S = 0.5
 _HANG_UP_MS = 2000
 # Programs that only wait, and so need no grace period. A script often ends with one.
 _IDLE_PROGRAMS = ("sleep", "tail")
-# Some programs, such as Node.js, exit from their SIGTERM handler by restoring the default action and sending
-# themselves SIGTERM again. The kernel drops that second signal if the program is PID 1, so it would keep
-# running. The spawner kills it instead, at least this long after the dropped signal.
-_RAISED_AGAIN_S = 0.5
 
 
 class ProcessSupervisor(StatePart):
@@ -52,9 +48,7 @@ class ProcessSupervisor(StatePart):
     """
 
     TRANSIENT = ("_agent", "_memory", "_on_end", "_on_start", "_poller", "outputs")
-    STATE_FIELDS: ClassVar = {
-        "processes": "_processes", "is_stopping": "_stopping", "_dropped_stop_signals": "_unstopped",
-    }  # fmt: skip
+    STATE_FIELDS: ClassVar = {"processes": "_processes", "is_stopping": "_stopping"}
 
     def __init__(
         self,
@@ -82,9 +76,8 @@ class ProcessSupervisor(StatePart):
         # When `check_ending` next does its work, by the monotonic clock, and the interval after that.
         self._check_at = 0.0
         self._recheck_s = RECHECK_S
-        # Containers whose PID 1 still runs only because the kernel has dropped its stop signal. The key is
-        # the id, and the value is the time from which it may be killed, by the monotonic clock.
-        self._dropped_stop_signals: dict[str, float] = {}
+        # When the grace period of each signalled PID 1 ends, by the monotonic clock. The key is the id.
+        self._grace_ends: dict[str, float] = {}
         # Whether everything is being killed, so that the spawner can exit.
         self.is_stopping = False
         # Memory limits in bytes that this class enforces, because the node has no cgroup memory controller.
@@ -182,37 +175,32 @@ class ProcessSupervisor(StatePart):
 
     # -- stopping and exits ----------------------------------------------------------------------
 
-    def stop(self, process: SpawnedProcess, number: int) -> None:
-        """Sends a container's main process its stop signal."""
+    def stop(self, process: SpawnedProcess, number: int, grace_s: float) -> None:
+        """Sends a container's main process its stop signal. The agent kills it after `grace_s`."""
         if not process.parent_container:
             # A pause for a volume's copy may outlast the grace period.
             self._forker.cgroups.thaw(process.group)
         if process.is_pid_1:
-            # The kernel drops a signal for which PID 1 has no handler. With ptrace, the spawner sees that.
-            stop_signals.start_tracing(process.pid)
+            self._grace_ends[process.id] = time.monotonic() + grace_s
+            self._check_at = 0.0
+            self._recheck_s = RECHECK_S
         os.kill(process.pid, number)
         process.signalled = True
         process.stop_signal = number
 
-    def _on_traced_signal(self, process: SpawnedProcess, status: int) -> None:
-        """Handles a signal that a traced PID 1 is about to receive."""
-        outcome = stop_signals.deliver_signal(process.pid, status, process.stop_signal)
-        if outcome == stop_signals.HANDLED:
-            process.has_handled_stop = True
-        elif outcome == stop_signals.DROPPED:
-            delay_s = _RAISED_AGAIN_S if process.has_handled_stop else 0.0
-            self._dropped_stop_signals[process.id] = time.monotonic() + delay_s
-
-    def _kill_after_dropped_signals(self) -> None:
-        """Kills each PID 1 whose stop signal was dropped, once no other process needs the grace period."""
-        for process_id, due in list(self._dropped_stop_signals.items()):
+    def _kill_idle_containers(self) -> None:
+        """Kills each container that has dropped its stop signal, once it has no use for its grace period."""
+        for process_id, ends in list(self._grace_ends.items()):
             process = self.processes.get(process_id)
             if process is None or process.killed or process.wait_status is not None:
-                del self._dropped_stop_signals[process_id]
-            elif due <= time.monotonic() and not self._has_other_active_processes(process):
+                del self._grace_ends[process_id]
+            elif self._is_idle(process, ends - time.monotonic()):
                 # The exit code then names the stop signal instead of SIGKILL.
                 process.killed_for_stop = True
                 self.kill(process)
+
+    def _is_idle(self, process: SpawnedProcess, grace_s: float) -> bool:
+        return stop_signals.is_idle(process.pid, process.stop_signal, lambda: self._members(process), grace_s)
 
     def reap(self, wake_fd: int) -> None:
         """Reaps every child that has exited. `wake_fd` is the pipe of signal.set_wakeup_fd."""
@@ -229,11 +217,7 @@ class ProcessSupervisor(StatePart):
             self._check_at = 0.0
             self._recheck_s = RECHECK_S
             if os.WIFSTOPPED(status):
-                if pid in self._by_pid:
-                    self._on_traced_signal(self._by_pid[pid], status)
-                else:
-                    # A container's thread, or an orphan, has made the spawner its tracer by PTRACE_TRACEME.
-                    stop_signals.stop_tracing(pid, status)
+                stop_signals.stop_tracing(pid, status)
                 continue
             # The child may be one of the forker's own helper processes, such as the guard.
             self._forker.reaped(pid)
@@ -253,7 +237,7 @@ class ProcessSupervisor(StatePart):
         timeouts += [process.held_until - now for process in self.processes.values() if process.held_until]
         timeouts += self._memory.timeouts(self._memory_limits)
         timeouts += self.outputs.timeouts()
-        if self._ending or self._dropped_stop_signals:
+        if self._ending or self._grace_ends:
             timeouts.append(self._check_at - now)
         elif self.is_stopping:
             timeouts.append(RECHECK_S)
@@ -276,12 +260,12 @@ class ProcessSupervisor(StatePart):
 
     def check_ending(self) -> None:
         """Finishes containers and commands whose processes are all gone, and kills what is left of others."""
-        if not (self._ending or self._dropped_stop_signals) or self._check_at > time.monotonic():
+        if not (self._ending or self._grace_ends) or self._check_at > time.monotonic():
             return
         # Back off, because each check reads all of /proc, and a process stuck on a broken disk may never end.
         self._check_at = time.monotonic() + self._recheck_s
         self._recheck_s = min(self._recheck_s * 2, _RECHECK_MAX_S)
-        self._kill_after_dropped_signals()
+        self._kill_idle_containers()
         for process_id in list(self._ending):
             process = self.processes.get(process_id)
             if process is None:
@@ -338,12 +322,10 @@ class ProcessSupervisor(StatePart):
         commands = {
             command.pid for command in self.processes.values() if command.parent_container == process.id
         }
-        # Once the main process's signal handler has run, even a `sleep` counts: it may be a shutdown step.
-        idle = () if process.has_handled_stop else _IDLE_PROGRAMS
         return any(
             pid != process.pid
             and process_tags.session_of(pid) not in commands
-            and process_tags.program_of(pid) not in idle
+            and process_tags.program_of(pid) not in _IDLE_PROGRAMS
             for pid in self._members(process)
         )
 
