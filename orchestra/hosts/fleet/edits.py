@@ -81,5 +81,5 @@ def changed_text(text: str, former: Settings, settings: Settings) -> str:
         is_right = read_value(result.encode()) == settings
     except Unreadable:
         is_right = False
-    # A file in another style, such as JSON, is written anew.
+    # A file in another style, such as JSON, is written from scratch.
     return result if is_right else yaml_text(dict(settings))

@@ -425,12 +425,13 @@ async def _report_findings(remote: RemoteHost, findings: Sequence[Finding], fix_
         else:
             faults.append(f"{why}: take it out with `orchestra fleet remove`, and add it again")
     for role in remote.installed.roles:
+        edited = remote.edits_of(role)
         if conflicts := remote.conflicting_edits(role):
             faults.append(
                 f"{settings_path(role)} was edited, and the inventory has another value for "
                 f"{', '.join(conflicts)}: make them agree, or delete the flag in one of the two"
             )
-        elif (remote.is_from_inventory or not remote.host.is_local) and (edited := remote.edits_of(role)):
+        elif edited and (remote.is_from_inventory or not remote.host.is_local):
             remote.show_note(f"keeps your edits of {settings_path(role)}: {', '.join(edited)}")
     if faults:
         raise OrchestraError("\nerror: ".join(faults))

@@ -76,7 +76,8 @@ class SavedFleet:
 
     def check_file_is_complete(self) -> None:
         """Raises UsageError if a command for all hosts would change some that its inventory file lacks."""
-        if self.given and (others := [each.target for each in self.known if not self._is_in_file(each)]):
+        others = [each.target for each in self.known if not self._is_in_file(each)]
+        if self.given and others:
             raise UsageError(
                 f'the fleet "{self.name}" also has {abbreviate_names(others)}, which the file lacks: name '
                 "the hosts, or leave out -f for all of them"
