@@ -1,11 +1,11 @@
-"""The informers of `VolumeCaches` and those of VolumeAttachments and CSINodes, indexed by CSI volume."""
+"""The informers of `FolderCaches` and those of VolumeAttachments and CSINodes, indexed by CSI volume."""
 
 from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import CSI_NODE, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import storage
-from orchestra.store.volume_caches import VolumeCaches
+from orchestra.store.folder_caches import FolderCaches
 
 if TYPE_CHECKING:
     from orchestra.store.informer import Informers
@@ -15,7 +15,7 @@ _BY_UNIQUE_NAME = "csi-volume"
 _BY_PERSISTENT_VOLUME = "persistent-volume"
 
 
-class AttachmentCaches(VolumeCaches):
+class AttachmentCaches(FolderCaches):
     """Looks up the PersistentVolumes and the VolumeAttachments of a CSI volume."""
 
     def __init__(self, informers: "Informers") -> None:

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from orchestra_agent.volumes.csi.manager import CsiManager
     from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
     from orchestra_agent.volumes.mirrors.manager import MirrorManager
+    from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
 
 # The values of the labels `component` and `k8s-app` by which monitoring stacks select these components.
 _MONITORED: Final = ("kube-scheduler", "kube-controller-manager", "etcd", "kube-proxy", "kube-dns")
@@ -168,6 +169,14 @@ def long_lease(
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
 
     return lambda: LongLeaseHolder(session, AgentLeaseHost(node, registry, runtime, network), saved)
+
+
+def folder_guard(context: WorkerContext, session: MasterSession) -> Factory[FolderGuard]:
+    from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
+
+    node = context.settings.name
+    report = session.outbox.report_folder
+    return partial(FolderGuard, node, context.configs, context.volumes, report, lambda: session.connected)
 
 
 def mirrors(dependencies: MirrorDependencies) -> Factory[MirrorManager]:

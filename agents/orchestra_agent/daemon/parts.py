@@ -281,6 +281,8 @@ class AgentParts:
             accept_packets=partial(self.network.firewall.accept, "mirrors"),
         )
         self.mirrors = self.context.mirrors = OnDemand(partial(features.mirrors, mirrors))
+        self.folder_guard = OnDemand(partial(features.folder_guard, self.context, self.session))
+        self.context.folder_guard = self.folder_guard
         # `spawner_root` is "" if the spawner shares the agent's mount namespace. Otherwise containers get
         # their volumes by bind mounts.
         folders = DiskFolders(settings.data_dir, are_mounted=bool(runtime.spawner_root), mirrors=self.mirrors)

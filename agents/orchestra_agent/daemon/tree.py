@@ -72,6 +72,7 @@ async def start_tree(
     start("disks", parts.disks.run)
     start("disk-health", parts.disk_monitor.run)
     start("known-volumes", parts.known_volumes.run)
+    start("host-folders", parts.folder_guard)
     start("mirrors", parts.mirrors)
     start("first-mirror", partial(_wait_for_first_mirror, parts))
     start("mirror-support", parts.mirror_support.run)

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
     from orchestra_agent.volumes.certificates.manager import CertificateManager
     from orchestra_agent.volumes.csi.manager import CsiManager
+    from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
 
 
 class Reporter(Protocol):
@@ -142,6 +143,8 @@ class WorkerContext:
     certificates: "OnDemand[CertificateManager] | None" = None
     # Replicates volumes synchronously. It is None in tests that need no such volume.
     mirrors: OnDemand[MirrorControl] | None = None
+    # Keeps pods from starting on a host folder that lacks their data. With None, nothing is checked.
+    folder_guard: "OnDemand[FolderGuard] | None" = None
     # Shows the pods' volumes in the kubelet's folder, for backup tools.
     volume_views: KubeletViews = field(default_factory=KubeletViews)
     # The PersistentVolumes that the node's pods use.

@@ -87,6 +87,7 @@ class PodProvisioner:
                 partial(context.record, pod, "Normal"),
                 context.volume_views,
                 context.mirrors,
+                context.folder_guard,
             ),
             context.csi,
             no_certificates if self.certificates is None else self.certificates.current,

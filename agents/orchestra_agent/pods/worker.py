@@ -17,7 +17,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
-from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.references import FOLDER_RECORDS, config_references
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -190,6 +190,8 @@ class PodWorker(MessageActor[Message]):
             self._started = True
             if self.state.stage is not Stage.OPENING:
                 self._volumes.resume(is_running=self.state.stage is not Stage.CLOSED)
+            if self.state.stage not in (Stage.OPENING, Stage.CLOSED):
+                self._spawn(self._adopt_host_folders())
             self.network.reclaim()
             self._carry_out(self._machine.resume(now))
             self._apply_requests(self._pod)
@@ -370,11 +372,22 @@ class PodWorker(MessageActor[Message]):
         self._save_checkpoint()
         self._report()
 
+    async def _adopt_host_folders(self) -> None:
+        if (data := self._volumes.data) is not None:
+            await data.adopt_folders(self.state.start_time_ns / NS_PER_SECOND)
+            self._note_running()
+
+    def _note_running(self) -> None:
+        if (data := self._volumes.data) is not None:
+            data.set_running(is_running=any(each.is_running for each in self.state.containers))
+
     def _config_changed(self, key: ConfigKey | None) -> None:
         """Handles a change of any ConfigMap or Secret. `key` is None when their initial list is complete."""
         if key is not None:
             kind, namespace, name = key
-            if namespace != self._pod.metadata.namespace or (kind, name) not in config_references(self._pod):
+            if namespace != self._pod.metadata.namespace:
+                return
+            if name != FOLDER_RECORDS and (kind, name) not in config_references(self._pod):
                 return
         self._sources_changed()
 
@@ -459,9 +472,10 @@ class PodWorker(MessageActor[Message]):
             if any(each.plan.name == name for each in self.state.ephemeral_containers):
                 await asyncio.to_thread(self.directory.make, self._pod)
                 await self._volumes.provide_for_added_container(name, self.retry_blocked_starts)
-            elif DOCKER_OPTIONS in self._pod.metadata.annotations:
-                # Users delete a stopped service's data folder in order to start over.
-                await self._volumes.provide_missing_host_paths()
+            elif self._volumes.data is not None:
+                # As in Docker, a start creates a missing folder, unless it had data.
+                is_compose = DOCKER_OPTIONS in self._pod.metadata.annotations
+                await self._volumes.data.check_before_start(creates_host_paths=is_compose)
         except (VolumeFailure, NotKnownYet, PodRejected, OSError) as error:
             await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
             return
@@ -531,4 +545,5 @@ class PodWorker(MessageActor[Message]):
 
     def _report(self) -> None:
         if not self._finished:
+            self._note_running()
             self._status.send()

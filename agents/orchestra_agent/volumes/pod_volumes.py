@@ -10,7 +10,6 @@ each volume's directory through an environment variable.
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
@@ -59,6 +58,7 @@ from orchestra_agent.volumes.view_mounts import View
 
 if TYPE_CHECKING:
     from orchestra_agent.volumes.csi.manager import CsiManager
+    from orchestra_agent.volumes.pod_data import PodData
 
 log = get_logger("agent.volumes")
 
@@ -106,9 +106,12 @@ class PodVolumes:
         self._views = access.views
         has_persistent = any(map(is_persistent, pod.spec.volumes))
         self._storage = PodStorage(pod, directory, access, spawner_root, csi) if has_persistent else None
-        self._may_have_host_paths = has_persistent or any(
-            each.volumeSource.HasField("hostPath") for each in pod.spec.volumes
-        )
+        # None for a pod without claims and host paths.
+        self.data: PodData | None = None
+        if has_persistent or any(each.volumeSource.HasField("hostPath") for each in pod.spec.volumes):
+            from orchestra_agent.volumes import pod_data
+
+            self.data = pod_data.PodData(pod, directory, access)
         self._tokens = tokens
         self._certificates = certificates
         self.pod = pod
@@ -146,21 +149,16 @@ class PodVolumes:
             unsubscribe()
 
     async def _prepare_sources(self) -> None:
-        async with self._acquiring_host_paths():
+        async with self.data.acquiring_host_paths() if self.data else contextlib.nullcontext():
             await asyncio.to_thread(self._prepare)
 
     async def _provide_storage(self) -> None:
         assert self._storage is not None
+        assert self.data is not None
+        await self.data.check_claims()
         # The claims' volumes may have been unknown until now.
-        async with self._acquiring_host_paths():
+        async with self.data.acquiring_host_paths():
             await self._storage.provide(self.pod, self._node.name)
-
-    def _acquiring_host_paths(self) -> contextlib.AbstractAsyncContextManager[None]:
-        if not self._may_have_host_paths:
-            return contextlib.nullcontext()
-        from orchestra_agent.volumes.persistent_volumes import host_folders
-
-        return host_folders.acquiring(self.pod, self._catalog, self._directory.data_dir)
 
     @property
     def has_csi_volumes(self) -> bool:
@@ -182,20 +180,6 @@ class PodVolumes:
             used = used_volume_names(self.pod, container)
             missing = {name for name in used if not self._directory.link(name).is_symlink()}
             await self._storage.provide_csi(self.pod, missing, on_change)
-
-    async def provide_missing_host_paths(self) -> None:
-        """Creates the hostPaths that were removed since `prepare`. Raises: VolumeFailure."""
-        sources = [
-            core.HostPathVolumeSource(
-                path=str(volume_root(each, self._directory)), type=each.volumeSource.hostPath.type
-            )
-            for each in self.pod.spec.volumes
-            if each.volumeSource.HasField("hostPath")
-        ]
-        if sources and not await asyncio.to_thread(all, (os.path.exists(each.path) for each in sources)):
-            async with self._acquiring_host_paths():
-                for source in sources:
-                    await asyncio.to_thread(provide_host_path, source)
 
     async def populate(self, report_failure: Callable[[str], None]) -> bool:
         """Writes the volumes' files. Call it once the `tmpfs_volumes` are mounted.
@@ -225,10 +209,8 @@ class PodVolumes:
         """
         if self._storage is not None:
             self._storage.resume(self.pod, is_running=is_running)
-        if self._may_have_host_paths:
-            from orchestra_agent.volumes.persistent_volumes import host_folders
-
-            host_folders.resume(self.pod, self._catalog, self._directory.data_dir, is_running=is_running)
+        if self.data is not None:
+            self.data.resume(is_running=is_running)
         if is_running and self.pod.spec.volumes:
             self._views.add(self.pod, self._list_views)
         self._is_populated = True
@@ -463,7 +445,8 @@ class PodVolumes:
 
         It does not wait for CSI drivers, so that a slow one does not keep the pod's resources allocated.
         """
-        self._catalog.release_host_paths(self.pod.metadata.uid)
+        if self.data is not None:
+            await self.data.release()
         await self._views.remove(self.pod.metadata.uid)
         if self._storage is not None:
             await self._storage.release(self.pod)

@@ -7,14 +7,19 @@ import asyncio
 import contextlib
 import copy
 from collections.abc import AsyncGenerator, AsyncIterator
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
-from orchestra.objects.kinds import NODE, POD
+from orchestra.control.agents.reports.host_folders import change_records
+from orchestra.objects.findings.missing_data import restore_command, start_empty_advice
+from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
 from orchestra.objects.pods.static_pods import MIRROR
+from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.backups import IS_MISSING, NEVER_MOUNTED, destination_files
+from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 from orchestra.pb import core, meta
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
@@ -53,7 +58,19 @@ async def look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) 
         _, answer = await _look(hub, folder, measure_seconds)
     except _NoData as error:
         return CopyResult(why_no_data=error.message)
-    return CopyResult(why_no_data=IS_MISSING) if folder.is_optional and not answer.kept else answer
+    is_absent = folder.is_optional and not answer.kept and not answer.missing
+    return CopyResult(why_no_data=IS_MISSING) if is_absent else answer
+
+
+def _records_of(hub: "AgentHub", folder: HostFolder) -> list[FolderRecord]:
+    """Returns the records of the data that is expected in a folder."""
+    records = folder_records.read_records(hub.informers.find(CONFIG_MAP, folder.namespace, RECORDS))
+    return [
+        each
+        for each in folder_records.records_in(records, folder.nodes, folder.path)
+        # A folder inside it may be that of a mount which is long gone.
+        if each.missing or (each.path == folder.path and each.uses)
+    ]
 
 
 async def _look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) -> tuple[str, CopyResult]:
@@ -66,6 +83,7 @@ async def _look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0)
         if not session.copies_host_folders:
             raise BadRequest(f'the agent of node "{node}" is too old to copy host paths: upgrade it')
         command = _command(CopyCommand.LOOK, folder, node)
+        command.host_folder.records[:] = (each.encode() for each in _records_of(hub, folder))
         if measure_seconds and not found:
             command.MergeFrom(saving_command(CopyCommand.LOOK, folder))
             command.measure_seconds = measure_seconds
@@ -92,10 +110,11 @@ async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
     answer = await look(hub, folder)
     is_same = all(origin in folder.origins for origin in answer.host_folder.origins)
     return HasVolumeResponse(
-        has_data=answer.kept and is_same,
+        has_data=answer.kept and is_same and not answer.missing,
         is_empty=answer.is_empty,
         why_no_data=answer.why_no_data,
         is_remote=answer.is_remote,
+        is_missing=bool(answer.missing),
     )
 
 
@@ -107,6 +126,11 @@ async def save(
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
     node, answer = await _look(hub, folder)
+    if answer.missing:
+        # Such a copy would take the place of the last good one.
+        restore = restore_command(folder.namespace, folder.title)
+        advice = start_empty_advice(folder.namespace, folder.path)
+        raise BadRequest(f"it lacks its data: {answer.missing}. Run {restore}. {advice}")
     command = saving_command(verb, folder)
     command.host_folder.CopyFrom(folder)
     command.host_folder.ClearField("excludes")
@@ -172,8 +196,17 @@ async def restore(
             output = await anext(outputs)
         for each in nodes:
             await run_commands(hub, [(each, _command(CopyCommand.MARK_RESTORED, folder, each))])
+        await change_records(objects, folder.namespace, partial(_approve_restored, nodes, folder.path))
     output.host_folder.CopyFrom(HostFolder(path=folder.path, nodes=[node]))
     yield output
+
+
+def _approve_restored(nodes: list[str], path: str, records: core.ConfigMap) -> bool:
+    """Ends the wait for a folder's data. Without records, nothing waits."""
+    has_records = bool(records.data)
+    for node in nodes:
+        folder_records.approve(records, node, path, folder_records.RESTORED)
+    return has_records
 
 
 async def _nodes_of_machine(

@@ -11,6 +11,7 @@ from orchestra.cli.compose.facts import read_existing
 from orchestra.cli.compose.projects import DeployedProject, Workload, find_project, progress_of, services_of
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
+from orchestra.client.waiting.missing_data import release_folders
 from orchestra.compose import anonymous_volumes
 from orchestra.compose.containers import list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, SERVICE_LABEL, DownPlan, label_value, plan_down
@@ -18,6 +19,7 @@ from orchestra.compose.conversion.labels import DATA_LABEL
 from orchestra.compose.project import Project
 from orchestra.compose.requests import annotation_patch, is_predecessor
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.volumes.folder_uses import compose_prefix
 from orchestra.pb import core, storage
 
 # Which volumes are deleted with their services.
@@ -37,6 +39,8 @@ async def run_down(session: Session) -> int:
     plan = await take_down(
         session, deployed, project, session.arguments, progress, volumes=volumes, is_dry_run=options.dry_run
     )
+    if options.volumes and not options.dry_run:
+        await _release_bind_mounts(deployed, session.arguments)
     if not plan.stages:
         progress.say(
             f"The project {deployed.name} has nothing to remove in the namespace {deployed.namespace}"
@@ -46,6 +50,17 @@ async def run_down(session: Session) -> int:
     if images:
         await remove_images(session, images, progress, is_dry_run=options.dry_run)
     return 0
+
+
+async def _release_bind_mounts(deployed: DeployedProject, services: Sequence[str]) -> None:
+    """Lets the next `up` of these services, or of all, start with whatever their folders then have."""
+    project = label_value(deployed.name)
+    prefixes = tuple(compose_prefix(project, label_value(it)) for it in services) or compose_prefix(project)
+    await release_folders(
+        deployed.client,
+        deployed.namespace,
+        lambda records: [each for each in records if any(use.startswith(prefixes) for use in each.uses)],
+    )
 
 
 async def take_down(

@@ -13,6 +13,7 @@ from orchestra.cli.compose.projects import Workload, services_of
 from orchestra.cli.compose.workloads import is_current, is_finished, is_unobserved, wanted_pods
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import SERVICE_LABEL
+from orchestra.objects.findings.missing_data import WAITS
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods import readiness, start_order
@@ -29,6 +30,8 @@ _UNSCHEDULABLE_SECONDS: Final = 10.0
 _NO_POD_SECONDS: Final = 10.0
 _START_ERROR_SECONDS: Final = 3.0
 _PORT_SECONDS: Final = 3.0
+# A pod that waited before the command needs a moment to notice that its data is back.
+_MISSING_DATA_SECONDS: Final = 2.0
 _ROLLING_UPDATE_SECONDS: Final = 600.0
 _NO_PROGRESS_SECONDS: Final = 60.0
 # A new container counts as started once it has run for a moment, because most mistakes end it at once. On a
@@ -168,6 +171,8 @@ def _status_of(
             isinstance(workload, apps.Deployment) and workload.status.updatedReplicas < workload.spec.replicas
         )
         return _running_status(status, container, expectations, now_seconds, is_updating=is_updating)
+    if container.status.state.waiting.message.startswith(WAITS):
+        return _waiting_status(status, container)
     if container.state == "exited" and last_exit is not None and last_exit.exitCode == 0:
         return status._replace(text="Exited (0)")
     if container.state == "exited" or (container.state == "restarting" and last_exit is not None):
@@ -268,6 +273,8 @@ def _waiting_status(status: Status, container: ServiceContainer) -> Status:
         container = earlier
         break
     waiting = container.status.state.waiting
+    if waiting.message.startswith(WAITS):
+        return status._replace(text=_capitalized(waiting.message), patience=_MISSING_DATA_SECONDS)
     if waiting.reason in _NORMAL_WAITING:
         # The message has the progress of a pull.
         return status._replace(text=_capitalized(waiting.message) or STARTING, patience=_NO_PROGRESS_SECONDS)

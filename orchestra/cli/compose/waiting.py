@@ -176,4 +176,5 @@ async def _newest_warning(deployed: DeployedProject, fields: str, known_text: st
     """Returns the newest warning Event that a field selector matches, unless `known_text` has its message."""
     events = await deployed.client.list(EVENT, deployed.namespace, fields=f"type=Warning,{fields}")
     newest = sorted(events, key=lambda event: time_ns(event.lastTimestamp))[-1:]
-    return [f"  {event.message}" for event in newest if event.message not in known_text]
+    known = known_text.lower()
+    return [f"  {it.message}" for it in newest if it.message.removeprefix("Error: ").lower() not in known]

@@ -125,6 +125,12 @@ async def _remove_snapshot(session: Session) -> int:
     return await _run_task(session, claim, REMOVE, snapshot=name)
 
 
+async def _start_empty(session: Session) -> int:
+    from orchestra.cli.resources.start_empty import start_empty
+
+    return await start_empty(session, *_parse_arguments(session, "NAME"))
+
+
 async def _cancel(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
 
@@ -325,6 +331,15 @@ COMMANDS = (
                 (Flag("to", "The node that keeps the snapshot (default: the volume's node)."), *_WAIT_FLAGS),
                 "orchestra volume snapshot data-db-0 monday --to pi-attic",
                 _snapshot,
+            ),
+            Command(
+                "volume start-empty",
+                "Let the pods of a claim or a host folder start without the data for which they wait. It "
+                "deletes no files, but a replica of the claim is overwritten with its next copy.",
+                "CLAIM|PATH",
+                (),
+                "orchestra volume start-empty ./data -n blog",
+                _start_empty,
             ),
         ),
     ),

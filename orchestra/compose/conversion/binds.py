@@ -25,12 +25,15 @@ from orchestra.compose.conversion.container.content import Content
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data import folders
 from orchestra.compose.conversion.data.ownership import check_ownership, stays_in_other_folder
+from orchestra.compose.conversion.data.recorded import recorded_data
 from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.files import CannotCopy, looks_secret, read_content
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.locations import DataLocation, Locations
 from orchestra.compose.project import KeyPath, Project
+from orchestra.objects.findings.missing_data import start_empty_advice
 from orchestra.objects.pods.placement import selects_node
+from orchestra.objects.volumes.folder_records import PLACEHOLDER
 
 _ON_EVERY_MACHINE: Final = re.compile(
     r"/etc/(localtime|timezone|TZ|os-release|ssl/certs(/ca-certificates\.crt)?|ca-certificates)"
@@ -250,8 +253,8 @@ class Binds:
         if self._is_lost(stored):
             context.error(
                 path,
-                f"{was}, which is not in the cluster: bring it back, run `orchestra snapshot restore-volumes "
-                f"BACKUP`, or go on without its files by choosing another node with "
+                f"{was}, which is not in the cluster: bring it back, run `orchestra backup restore "
+                f"{stored.source} -n {context.namespace}`, or choose another node with "
                 f"`{EXTENSION}: {{node: NAME}}`",
             )
         return True
@@ -284,7 +287,7 @@ class Binds:
         if stored is not None and not set(stored.nodes).isdisjoint(nodes):
             is_other = folders.real_path(context, stored.path) != folders.real_path(context, mount.source)
             # A project that was moved has its data with it.
-            lacks_data = is_other and self._is_empty(name) and self._exists(stored.path)
+            lacks_data = is_other and self._has_only_placeholders(name) and self._exists(stored.path)
             if lacks_data and stays_in_other_folder(
                 context,
                 self._locations,
@@ -371,11 +374,19 @@ class Binds:
             self._located(mount, DataLocation(mount.member.name, name, claim_folder=folder))
         )
         is_pasted = context.target.files is None
+        data = recorded_data(context, name, mount.target)
         if identity in self._claims.stored:
             suffix = "" if is_pasted else ", and not on this machine"
             context.info(mount.path, f"{name} is in the claim {claim}{suffix}")
         elif identity in context.target.imported_volumes:
             context.info(mount.path, f"{name} is copied into the claim {claim}")
+        elif data is not None and not mount.read_only:
+            context.error(
+                mount.path,
+                f"{name} would become an empty claim, but its data is in {data.path} on the node "
+                f"{data.node}: run the service there, or run `up` on a node to which you have copied it. "
+                f"{start_empty_advice(context.namespace, data.path)}",
+            )
         elif is_pasted:
             message = (
                 f"{name} becomes the PersistentVolumeClaim {claim}, which starts empty, because a pasted "
@@ -437,6 +448,13 @@ class Binds:
     def _is_empty(self, name: str) -> bool:
         content = self._content(name)
         return content is None or (isinstance(content, Content) and not content.files)
+
+    def _has_only_placeholders(self, name: str) -> bool:
+        """Whether a source is empty but for files such as `.gitkeep`, as in a new checkout."""
+        content = self._content(name)
+        if not isinstance(content, Content):
+            return content is None
+        return all(PLACEHOLDER.fullmatch(posixpath.basename(file.path)) for file in content.files)
 
     def _content(self, name: str) -> Content | CannotCopy | None:
         files = self._context.target.files

@@ -16,6 +16,7 @@ from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.conversion.locations import Locations, Pin
 from orchestra.compose.project import KeyPath
 from orchestra.objects import kinds, names, volumes
+from orchestra.objects.findings.missing_data import restore_command, start_empty_advice
 from orchestra.objects.pods.network import HOST_NETWORK_LABEL
 from orchestra.objects.pods.placement import selects_node
 from orchestra.pb import core
@@ -239,8 +240,8 @@ def _choose_node(
             context.error(
                 path,
                 f"the claim {name} was on the node {node}, which is not in the cluster. To get its data "
-                f"back: `orchestra snapshot restore-volumes BACKUP`. To start without it: "
-                "`orchestra compose down --volumes`, which erases all volumes of the project",
+                f"back: {restore_command(context.namespace, name)}. "
+                f"{start_empty_advice(context.namespace, name)}",
             )
             return ""
         if node and node not in candidates:

@@ -121,6 +121,8 @@ class Inbox:
                 self.image_peers.record_report(node, message.node_report.images)
         elif kind == "volume_report":
             session.queue_volume_report(message.volume_report)
+        elif kind == "folder_report":
+            session.queue_folder_report(message.folder_report)
         elif kind == "mirror_reports":
             session.mirror_reports = message.mirror_reports
             self._pass_on_mirror_reports(session)

@@ -38,6 +38,7 @@ from orchestra.control.agents.nodes.registration import (
     write_node,
 )
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue, RegistrationSlot
+from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.reports.node_clock import NodeClock
 from orchestra.control.agents.reports.node_status import NodeStatusWriter
@@ -195,6 +196,7 @@ class SessionOpener:
             PodReportWriter(objects, self.feed.pods, node, self.writes, is_restricted=has_certificate),
             partial(NodeStatusWriter, objects, node),
             partial(VolumeReportWriter, objects, self.informers, self.recorder, node, self.restored_ns()),
+            partial(FolderReportWriter, objects, self.informers, self.recorder, node),
         )
 
     async def begin(self, session: AgentSession, register: agent.Register) -> agent.MasterMessage:

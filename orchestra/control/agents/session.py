@@ -17,6 +17,7 @@ from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
 from orchestra.control.agents.heartbeat_intervals import SMALL_CLUSTER_PACE
 from orchestra.control.agents.nodes.registration import data_directory_id
 from orchestra.control.agents.nodes.registration_queue import RegistrationSlot
+from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.agents.reports.node_clock import NodeClock
 from orchestra.control.agents.reports.node_status import NodeStatusWriter
 from orchestra.control.agents.reports.pods import PodReportWriter
@@ -42,6 +43,7 @@ class AgentSession:
         pod_reports: PodReportWriter,
         new_node_status: Callable[[], NodeStatusWriter],
         new_volume_reports: Callable[[], VolumeReportWriter],
+        new_folder_reports: Callable[[], FolderReportWriter],
     ) -> None:
         self.node = register.name
         # The id of the agent's process. A restarted agent has a new one.
@@ -97,6 +99,8 @@ class AgentSession:
         self.mirror_reports: bytes | None = None
         self._new_node_status = new_node_status
         self._new_volume_reports = new_volume_reports
+        self._new_folder_reports = new_folder_reports
+        self._folder_reports: FolderReportWriter | None = None
         self._node_status: NodeStatusWriter | None = None
         self._volume_reports: VolumeReportWriter | None = None
         # The name of the running task that writes pod reports, or "" if none runs.
@@ -199,6 +203,13 @@ class AgentSession:
             self._volume_reports = self._new_volume_reports()
             self.tasks.start("volumes", self._volume_reports.run)
         self._volume_reports.enqueue(report)
+
+    def queue_folder_report(self, report: agent.FolderReport) -> None:
+        """Queues a report for writing. The first report starts the writer."""
+        if self._folder_reports is None:
+            self._folder_reports = self._new_folder_reports()
+            self.tasks.start("folders", self._folder_reports.run)
+        self._folder_reports.enqueue(report)
 
     def end(self) -> None:
         """Marks the session as ended, and wakes the tasks that wait for that."""

@@ -1,7 +1,7 @@
 """Holds the controllers of one control plane, and the state that they share with each other and the hub."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from orchestra.aio.actor import Factory, OnDemand, Runnable
@@ -23,11 +23,16 @@ from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
 from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver, WhyUnplaced
 from orchestra.control.home.tracker import Home
+from orchestra.objects.findings.missing_data import GoodBackup, GoodBackups
 from orchestra.store.events import Recorder
 from orchestra.store.informer import Informers
 from orchestra.store.objects import ObjectStore
 
 Load = Callable[[], Factory[Runnable]]
+
+
+async def _no_backups(namespace: str) -> Sequence[GoodBackup]:
+    return ()
 
 
 class ControllerGroup:
@@ -69,6 +74,8 @@ class ControllerGroup:
         self.why_unplaced = why_unplaced
         # That of the volume copy controller, once it is declared.
         self.volume_observer: VolumeObserver | None = None
+        # The master sets it if it can take backups.
+        self.good_backups: GoodBackups = _no_backups
         self.nodes = NodeLifecycleReconciler(context)
         self.apis = AggregatedApis(context)
         self.published_ports = PortReports()

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects import kinds, volumes
+from orchestra.objects.findings.missing_data import DATA_MISSING, WAITS
 from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus, WorkloadOrCronJob
@@ -124,7 +125,7 @@ def _was_last_restarted_by_crash(pod: core.Pod) -> bool:
 
 def _cannot_mount(pod: core.Pod) -> bool:
     statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
-    return any(each.state.waiting.message.startswith("MountVolume") for each in statuses)
+    return any(each.state.waiting.message.startswith(("MountVolume", WAITS)) for each in statuses)
 
 
 def unready_since_ns(pod: core.Pod) -> int:
@@ -282,6 +283,8 @@ def of_claim(claim: storage.PersistentVolumeClaim, volume: storage.PersistentVol
     phase = claim.status.phase
     if claim.metadata.HasField("deletionTimestamp"):
         return Health(LEAVING, "Being deleted")
+    if DATA_MISSING in claim.metadata.annotations:
+        return Health(BAD, "Data missing")
     if volume is None or phase != "Bound":
         return Health(BAD if phase == "Lost" else IDLE, phase or "Pending")
     if any(volume_findings([volume])):

@@ -441,6 +441,9 @@ class _Viewer:
 
     def _volume_problems(self, summary: pb.Summary) -> Iterator[pb.Problem]:
         publisher = self._publisher
+        if kinds.POD in self._listable:
+            own = [each for where, each in publisher.polled.data_findings if self._namespace in ("", where)]
+            yield from map(_problem_of_finding, self._first(own, summary))
         if kinds.PERSISTENT_VOLUME in self._listable:
             volume_findings = self._first(publisher.node_and_volume_findings.of_volumes, summary)
             yield from (_problem_of_finding(each, is_bad=True) for each in volume_findings)

@@ -20,6 +20,7 @@ from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, NODE, SERVICE_C
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.folder_caches import FolderCaches
 
 if TYPE_CHECKING:
     from orchestra.control.insight.route_rates import RouteRates
@@ -42,6 +43,8 @@ class PolledState:
         self.mesh_findings: Sequence[Finding] = ()
         # What is open although nobody has asked for it.
         self.exposure_findings: Sequence[Finding] = ()
+        # The claims and folders that lack their data, each with its namespace.
+        self.data_findings: Sequence[tuple[str, Finding]] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
         self.backup_problems: Sequence[pb.Problem] = ()
@@ -59,6 +62,7 @@ class PolledState:
             self.sign_in_findings,
             self.mesh_findings,
             self.exposure_findings,
+            self.data_findings,
             self.backup_time,
             self.backup_problems,
             self.route_rates,
@@ -109,6 +113,9 @@ class PolledState:
 
             found += inherited_findings(await inherited_openings(self._sources, self._masters))
         self.exposure_findings = tuple(found)
+
+    async def poll_data(self) -> None:
+        self.data_findings = FolderCaches(self._hub.informers).missing_data_findings()
 
     async def poll_sign_in(self) -> None:
         """Checks the sign-in provider, if routes depend on it."""

@@ -333,6 +333,7 @@ class OverviewPublisher:
             ("faults", "injected faults", self.polled.poll_faults, _TICK_SECONDS),
             ("actors", "the masters' actors", self.polled.poll_actors, _TICK_SECONDS),
             ("backups", "the backups", self.polled.poll_backups, _TICK_SECONDS),
+            ("data", "the workloads' data", self.polled.poll_data, _TICK_SECONDS),
             ("mesh", "the mesh", self.polled.poll_mesh, _USAGE_SECONDS),
             ("exposure", "the exposure", self.polled.poll_exposure, _USAGE_SECONDS),
             ("sign-in", "the sign-in provider", self.polled.poll_sign_in, _SIGN_IN_SECONDS),

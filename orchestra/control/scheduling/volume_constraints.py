@@ -18,6 +18,7 @@ from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import ClaimScore
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE
 from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
 from orchestra.store.attachment_caches import AttachmentCaches
@@ -88,8 +89,6 @@ class PodClaims:
         """
         needs = VolumeNeeds()
         names = volumes.claim_names(pod)
-        if not names:
-            return needs
         for name in names:
             claim = self._caches.claims.get(pod.metadata.namespace, name)
             why = "not found" if claim is None else self._add_claim(needs, pod, claim)
@@ -97,7 +96,11 @@ class PodClaims:
                 return VolumeNeeds(f'persistentvolumeclaim "{name}" {why}')
         if without_volume := [claim for claim in needs.unbound if not self._prebound_volumes(claim)]:
             self._add_claims_without_volume(needs, without_volume)
-        self._add_drivers(needs, pod)
+        if names:
+            self._add_drivers(needs, pod)
+        # Only a preference, because other nodes may have the same files, as on a shared mount.
+        if with_data := self._caches.nodes_with_data(pod) & self._view.nodes.keys():
+            needs.avoided |= self._view.nodes.keys() - with_data
         return needs
 
     def _add_drivers(self, needs: VolumeNeeds, pod: core.Pod) -> None:
@@ -135,6 +138,9 @@ class PodClaims:
             if claim.spec.volumeName:
                 return f'is not bound to its volume "{claim.spec.volumeName}"'
             volume = next(iter(self._prebound_volumes(claim)), None)
+            finding = missing_data.of_claim(claim)
+            if volume is None and finding is not None:
+                return f"is {missing_data.waiting_message(finding)}"
             if volume is None and not matching.waits_for_pod(self._caches.class_of(claim)):
                 return _why_unbound(claim, self._caches.class_of(claim))
             needs.unbound.append(claim)

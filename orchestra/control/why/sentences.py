@@ -10,7 +10,7 @@ from orchestra.control.scheduling.advice.search import Advice
 from orchestra.control.scheduling.advice.simulation import LOST_DATA
 
 RESTORE_TEXT: Final = "Restore its data from a backup, onto another node:"
-RESTORE_COMMAND: Final = "orchestra snapshot restore-volumes BACKUP"
+RESTORE_COMMAND: Final = "orchestra backup restore"
 
 
 def has_lost_data(answer: SchedulingExplanation) -> bool:

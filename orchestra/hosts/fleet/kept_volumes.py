@@ -28,6 +28,7 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.volumes.copies import COPIES
+from orchestra.objects.volumes.matching import SUPERSEDED
 from orchestra.objects.volumes.mirror_readiness import has_only_current_copy, record_of
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
@@ -46,8 +47,6 @@ cd "$1/held" || exit
 for file in $(ls -tr); do
     case $file in *.volume) od -An -v -tx1 "$file" | tr -d ' \n'; echo ;; esac
 done"""
-# No claim has this uid, so no claim is bound to a volume that has it in spec.claimRef.
-_SUPERSEDED: Final = "superseded-by-a-newer-volume"
 _READ_IF_PRESENT: Final = '[ ! -e "$1" ] || cat "$1"'
 # After a failover that one host has missed, two hosts list a mirrored volume. The next cluster gets the first
 # one's data, and may delete the image on the other. A second hard link to the image in the folder $1 keeps
@@ -76,8 +75,8 @@ def reusable_volume(record: storage.PersistentVolume, node: str) -> storage.Pers
     volume.spec.ClearField("claimRef")
     volume.spec.claimRef.namespace = record.spec.claimRef.namespace
     volume.spec.claimRef.name = record.spec.claimRef.name
-    if record.spec.claimRef.uid == _SUPERSEDED:
-        volume.spec.claimRef.uid = _SUPERSEDED
+    if record.spec.claimRef.uid == SUPERSEDED:
+        volume.spec.claimRef.uid = SUPERSEDED
     volumes.set_node(volume, node)
     names = [volumes.PROVISIONED_BY, volumes.PROVIDED, volumes.QUOTA, volumes.UNLIMITED_SIZE, VERSION]
     # COPIES lists the volume's snapshots with their nodes. It is valid only if all of them are on this node.
@@ -110,9 +109,9 @@ def mark_superseded(oldest_first: Sequence[storage.PersistentVolume]) -> None:
     seen = set()
     for volume in reversed(oldest_first):
         claim = volume.spec.claimRef
-        if claim.uid != _SUPERSEDED and claim.name:
+        if claim.uid != SUPERSEDED and claim.name:
             if (claim.namespace, claim.name) in seen:
-                claim.uid = _SUPERSEDED
+                claim.uid = SUPERSEDED
             seen.add((claim.namespace, claim.name))
 
 
@@ -226,7 +225,7 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
     await _create_if_absent(cluster, _with_namespaces(data_objects_for(kept, data_objects)))
     for volume in missing:
         owner, path = _describe(remote, volume)
-        if volume.spec.claimRef.uid != _SUPERSEDED:
+        if volume.spec.claimRef.uid != SUPERSEDED:
             remote.show_note(f"a new {owner} gets the data that was kept in {path}")
     for volume in filter(_has_image, kept):
         owner, path = _describe(remote, volume)

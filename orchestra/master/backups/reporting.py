@@ -17,6 +17,7 @@ from orchestra.master.backups.ledger import entries, listing
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
+from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS, DataSource, data_sources
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.security.access.keyring.master_keys import MasterKeys
@@ -96,6 +97,12 @@ class BackupReporter:
                 listing.source_reports(inventory, ledger, settings, activity, now, is_paused=report.is_paused)
             )
         return report
+
+    async def good_backups(self, namespace: str) -> list[GoodBackup]:
+        """Returns the last good backup of each of a namespace's volumes and folders that has one."""
+        ledger = await progress.read_ledger(self.store, self.cluster)
+        copies = ((each, entries.last_good(each)) for each in ledger.sources if each.namespace == namespace)
+        return [GoodBackup(source.title or source.claim, good.taken) for source, good in copies if good]
 
     async def back_up(self, request: pb.BackUpRequest) -> pb.BackUpResponse:
         """Asks the schedule for a backup. Raises: BadRequest."""

@@ -47,8 +47,10 @@ from orchestra.control.controllers.workloads.replica_sets import ReplicasReconci
 from orchestra.control.controllers.workloads.stateful_sets import StatefulSetReconciler
 from orchestra.objects.definition_status import is_migrating
 from orchestra.objects.devices import BY_RESOURCE_CLAIM, index_keys
+from orchestra.objects.findings.missing_data import of_claim
 from orchestra.objects.kinds import (
     CLUSTER_TRUST_BUNDLE,
+    CONFIG_MAP,
     CUSTOM_RESOURCE_DEFINITION,
     DEVICE_TAINT_RULE,
     HORIZONTAL_POD_AUTOSCALER,
@@ -65,8 +67,9 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.pods.trust_bundles import API_SERVER_SIGNER, mounts_api_server_bundle
-from orchestra.objects.volumes import is_mirrored, snapshots
+from orchestra.objects.volumes import is_mirrored, node_of, snapshots
 from orchestra.objects.volumes.csi import is_csi
+from orchestra.objects.volumes.folder_records import RECORDS
 from orchestra.store.change_detection import NO_PART
 from orchestra.store.informer.first_use import FirstUse
 
@@ -175,6 +178,21 @@ def _storage(group: ControllerGroup) -> None:
         from orchestra.control.controllers.storage.mirrors.reconciler import MirrorsReconciler
 
         return lambda: Controller("volume-mirrors", MirrorsReconciler(context, group.why_unplaced), workers)
+
+    data_on_nodes = (
+        first_use()
+        .of(PERSISTENT_VOLUME, node_of)
+        .of(PERSISTENT_VOLUME_CLAIM, of_claim)
+        .of(CONFIG_MAP, lambda each: each.metadata.name == RECORDS)
+    )
+
+    @group.on_demand("missing-data", data_on_nodes)
+    def missing_data() -> Factory[Actor]:
+        from orchestra.control.controllers.storage.missing_data import MissingDataReconciler
+
+        return lambda: Controller(
+            "missing-data", MissingDataReconciler(context, group.good_backups, group.why_unplaced), 1
+        )
 
     if group.run_commands is None:
         return

@@ -22,6 +22,7 @@ from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
 from orchestra.master.settings import host_of
 from orchestra.master.tree.election import LeaderRunner
+from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.pb.ledger_v1_pb2 import Report
 from orchestra.security.access.admission.certificate_signing import MasterAuthority
 from orchestra.security.access.keyring.store_layout import BACKUP_SETTING
@@ -80,6 +81,7 @@ class MasterServices:
         services = self._metrics_services
         assert services is not None
         supervisor.cancel("history-copy")
+        plane.controllers.good_backups = self._good_backups
         backend.lead(supervisor, plane.recorder, parts.server.backups)
         start("encryption", parts.secrets.keep_encrypted)
         start("drains", partial(parts.server.drains.lead, partial(create_drainer, plane)))
@@ -237,6 +239,9 @@ class MasterServices:
 
         self._coverage = self._coverage or Coverage(self._parts.server.backups)
         return self._coverage
+
+    async def _good_backups(self, namespace: str) -> Sequence[GoodBackup]:
+        return await (await self._backup_reporter()).good_backups(namespace)
 
     async def _backup_summary(self, plane: ControlPlane) -> Report:
         """Imports nothing while backups are off."""

@@ -5,10 +5,10 @@ fatal.
 """
 
 from collections.abc import Container, Iterator, Sequence
-from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
@@ -16,10 +16,6 @@ from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
 from orchestra.objects.volumes.mirror_support import why_no_pair
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import core, storage
-
-RESTORE_LOST_DATA: Final = (
-    "unless it has a copy on another node, run `orchestra snapshot restore-volumes BACKUP`"
-)
 
 
 def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator[Finding]:
@@ -33,13 +29,18 @@ def volume_findings(all_volumes: Sequence[storage.PersistentVolume]) -> Iterator
 def lost_volume_findings(
     all_volumes: Sequence[storage.PersistentVolume], node_names: Container[str]
 ) -> Iterator[Finding]:
-    """Yields a finding for each claim whose node no longer exists."""
+    """Yields a finding for each mirrored claim whose node no longer exists. `missing_data` has the others."""
     for volume in all_volumes:
         node = volumes.node_of(volume)
         is_claimed = volume.status.phase == "Bound" and not snapshots.is_snapshot_volume(volume)
-        if node and node not in node_names and is_claimed and not volumes.is_marked_for_erasure(volume):
-            problem = f"claim {'/'.join(claim_of(volume))} was on node {node}, which no longer exists"
-            yield Finding(problem, RESTORE_LOST_DATA, is_fatal=False)
+        is_lost = volumes.is_mirrored(volume) and node not in node_names
+        if is_lost and is_claimed and not volumes.is_marked_for_erasure(volume):
+            namespace, name = claim_of(volume)
+            problem = f"claim {namespace}/{name} was on node {node}, which no longer exists"
+            remedy = (
+                f"unless it has a copy on another node, run `orchestra backup restore {name} -n {namespace}`"
+            )
+            yield Finding(problem, remedy, is_fatal=False)
 
 
 def mirror_setup_findings(nodes: Sequence[core.Node], masters: int) -> Iterator[Finding]:
@@ -104,7 +105,10 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
     except BadRequest as error:
         yield Finding(error.message, "undo the change to that annotation", is_fatal=False)
         return
-    if why := annotations.get(FAILURE):
+    # The claim of a plain volume has a finding of its own for a missing folder.
+    is_told = missing_data.lacks_folder(volume) and volume.status.phase == "Bound"
+    why = annotations.get(FAILURE, "")
+    if why and (not is_told or volumes.is_mirrored(volume) or snapshots.is_snapshot_volume(volume)):
         yield Finding(
             f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, is_fatal=False
         )

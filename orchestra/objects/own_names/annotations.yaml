@@ -824,6 +824,16 @@ sections:
       by: the leader
       means: The nodes that have erased the data, separated by commas.
       see: how-to/volumes.md#what-deletes-data
+    orchestra.dev/data-missing:
+      where: PersistentVolumeClaim
+      by: the leader
+      means: Why the claim lacks its data, and how to get it back. No container starts with such a claim.
+      see: how-to/volumes.md#missing-data
+    orchestra.dev/start-empty:
+      where: PersistentVolumeClaim
+      by: "`volume start-empty`"
+      means: With the claim's uid as its value, the claim goes on without its missing data. The leader then removes it.
+      see: how-to/volumes.md#missing-data
     orchestra.dev/failure:
       where: PersistentVolume
       by: the leader

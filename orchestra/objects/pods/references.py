@@ -6,7 +6,7 @@ Loops run over slices (`[:]`), which is faster than over protobuf's repeated fie
 from collections.abc import Iterator
 from typing import Final, TypeAlias
 
-from orchestra.objects.pods.static_pods import mirrored_hash
+from orchestra.objects.pods.static_pods import SOURCE, mirrored_hash
 from orchestra.objects.pods.token_volume import removable_volume_name
 from orchestra.objects.pods.trust_bundles import bundle_config_map_name
 from orchestra.pb import core
@@ -16,6 +16,8 @@ Reference: TypeAlias = tuple[str, str]
 
 CONFIG_MAP: Final = "configmap"
 SECRET: Final = "secret"
+# The ConfigMap of `volumes.folder_records`.
+FOLDER_RECORDS: Final = "orchestra-host-folders"
 
 
 def config_references(pod: core.Pod) -> frozenset[Reference]:
@@ -28,6 +30,16 @@ def config_references(pod: core.Pod) -> frozenset[Reference]:
     if not pod.spec.imagePullSecrets or mirrored_hash(pod):
         return references
     return references | {(SECRET, each.name) for each in pod.spec.imagePullSecrets if each.name}
+
+
+def needs_folder_records(pod: core.Pod) -> bool:
+    """Whether a pod's node may need the ConfigMap FOLDER_RECORDS."""
+    sources = (each.volumeSource for each in pod.spec.volumes[:])
+    if not any(each.HasField("hostPath") or each.HasField("persistentVolumeClaim") for each in sources):
+        return False
+    # These pods belong to their node, and begin afresh on a new one.
+    is_daemon = any(each.kind == "DaemonSet" for each in pod.metadata.ownerReferences)
+    return not is_daemon and SOURCE not in pod.metadata.annotations
 
 
 def volume_and_env_references(pod: core.Pod) -> frozenset[Reference]:

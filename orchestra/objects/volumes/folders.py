@@ -5,7 +5,6 @@ a node reads a folder only for a namespace whose pods have mounted it there.
 """
 
 import posixpath
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -27,7 +26,8 @@ from orchestra.objects.volumes.backups import (
 from orchestra.objects.volumes.host_paths import (
     can_hold_data,
     host_path_of,
-    is_within,
+    is_driver,
+    is_system_path,
     mounts_of_volume,
     normalized,
 )
@@ -48,15 +48,6 @@ __all__ = [
 UNKNOWN_NODE: Final = "no pod mounts it, so its node is unknown"
 OF_SYSTEM: Final = "it belongs to the system"
 _SKIPPED: Final = f"{backups.SKIP_PATHS} names it"
-# These are listed only if a user asks for them.
-_SYSTEM_PATH: Final = re.compile(
-    r"/(etc|usr|var|tmp|var/tmp|var/lib)|/(bin|sbin|boot|lib(64)?|usr/(s?bin|lib\w*|share|src)|opt/cni"
-    r"|etc/(localtime|timezone|TZ|hosts|hostname|resolv\.conf|machine-id|os-release|ssl|ca-certificates|cni)"
-    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker|containerd|cni|calico)"
-    r"|(etc|opt)/orchestra|var/lib/orchestra(-agent|-restore)?)(/.*)?"
-)
-# A pod that mounts this is a driver. Its other paths hold the data of claims, or its state on this node.
-_KUBELET_FOLDER: Final = "/var/lib/kubelet"
 
 
 class _Place(NamedTuple):
@@ -139,10 +130,6 @@ def title_in_project(pod: core.Pod, path: str, config_maps: Iterable[core.Config
     return next((each.source for each in known if (each.namespace, each.project, each.path) == wanted), path)
 
 
-def is_system_path(path: str) -> bool:
-    return _SYSTEM_PATH.fullmatch(path) is not None
-
-
 def _merge(inner: DataSource, outer: DataSource) -> bool:
     """Adapts a saved folder to one inside it. Returns whether that is saved only as a part of it."""
     assert inner.folder is not None
@@ -207,7 +194,7 @@ def _mounts_of(
         for each in pod.spec.volumes
         if each.volumeSource.HasField("hostPath")
     }
-    is_driver = any(is_within(path, _KUBELET_FOLDER) for path in paths.values())
+    is_of_driver = is_driver(pod.spec)
     for name, path in paths.items():
         uses = mounts_of_volume(pod.spec, name)
         if not path or not uses:
@@ -220,7 +207,7 @@ def _mounts_of(
         is_writable = not all(each.readOnly for each in uses)
         applications = backup_choices.applications_of(pod)
         if mount := _mount(known, targets, settings_of(pod.metadata), is_writable, applications, user.use):
-            yield _Place(namespace, known.nodes, path), mount._replace(is_of_driver=is_driver)
+            yield _Place(namespace, known.nodes, path), mount._replace(is_of_driver=is_of_driver)
 
 
 def _mount(

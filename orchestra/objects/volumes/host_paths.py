@@ -8,6 +8,13 @@ from orchestra.objects import volumes
 from orchestra.pb import core, storage
 
 _NEVER_DATA: Final = re.compile(r"/|/(dev|proc|sys|var/run|run(?!/media/))(/.*)?|.*\.sock(et)?", re.S)
+_SYSTEM_PATH: Final = re.compile(
+    r"/(etc|usr|var|tmp|var/tmp|var/lib)|/(bin|sbin|boot|lib(64)?|usr/(s?bin|lib\w*|share|src)|opt/cni"
+    r"|etc/(localtime|timezone|TZ|hosts|hostname|resolv\.conf|machine-id|os-release|ssl|ca-certificates|cni)"
+    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker|containerd|cni|calico)"
+    r"|(etc|opt)/orchestra|var/lib/orchestra(-agent|-restore)?)(/.*)?"
+)
+_KUBELET_FOLDER: Final = "/var/lib/kubelet"
 
 
 def normalized(path: str) -> str:
@@ -21,6 +28,16 @@ def is_within(path: str, folder: str) -> bool:
 
 def can_hold_data(path: str) -> bool:
     return "\0" not in path and not _NEVER_DATA.fullmatch(path)
+
+
+def is_system_path(path: str) -> bool:
+    """Whether a path belongs to the machine, and not to an application."""
+    return _SYSTEM_PATH.fullmatch(path) is not None
+
+
+def is_driver(spec: core.PodSpec) -> bool:
+    """Whether a pod's host paths hold the data of claims, or a driver's state on this node."""
+    return any(is_within(host_path_of(each.volumeSource.hostPath), _KUBELET_FOLDER) for each in spec.volumes)
 
 
 def host_path_of(source: core.HostPathVolumeSource) -> str:

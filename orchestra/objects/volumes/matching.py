@@ -7,7 +7,7 @@ SELECTED_NODE, fills a volume on that node under a claim of its own, the *prime 
 volume's claimRef at the first claim. So that claim gets a node, but never a new volume, which would be empty.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from orchestra.objects import volumes
@@ -21,6 +21,8 @@ from orchestra.pb import core, storage
 # In cache indexes, this takes the place of a claim's `namespace/name` for a volume that has no claim. Claims
 # that have no volume are listed under it too.
 UNBOUND: Final = "/"
+# No claim has this uid, so no claim is bound to a volume that has it in spec.claimRef.
+SUPERSEDED: Final = "superseded-by-a-newer-volume"
 # Velero's data mover puts this label into the selector of a claim that it restores.
 _VELERO_RESTORE_LABEL: Final = "velero.io/dynamic-pv-restore"
 # lib-volume-populator, VolSync and KubeVirt's importer end a prime claim's name in this and the other's uid.
@@ -123,6 +125,36 @@ def suitable_volumes(
         (volume for volume in offered if not mismatch(claim, volume)),
         key=lambda volume: (volumes.storage_bytes(volume.spec.capacity), volume.metadata.name),
     )
+
+
+def unused_kept_volume(
+    claim: storage.PersistentVolumeClaim, reserved: Sequence[storage.PersistentVolume]
+) -> storage.PersistentVolume | None:
+    """Returns a provisioned volume that was kept for a claim of this name, but that this claim cannot get.
+
+    Such a volume is from an earlier cluster, or is one that a restored store lacked. `reserved` has the
+    volumes whose claimRef names the claim.
+    """
+    kept = [
+        each
+        for each in reserved
+        if volumes.node_of(each)
+        and not each.spec.claimRef.uid
+        and not each.metadata.HasField("deletionTimestamp")
+        and not snapshots.is_snapshot_volume(each)
+    ]
+    if not kept:
+        return None
+    if claim.spec.volumeName:
+        # A claim that names its volume has chosen its data.
+        return kept[0] if claim.spec.volumeName == volumes.name_for(claim) else None
+    is_filled = snapshots.has_data_source(claim) or volumes.why_awaits_data(claim)
+    return None if is_filled or suitable_volumes(claim, reserved) else kept[0]
+
+
+def supersede(volume: storage.PersistentVolume) -> None:
+    """Ends a kept volume's reservation, so that no claim gets it. Its data stays."""
+    volume.spec.claimRef.uid = SUPERSEDED
 
 
 def is_reachable(volume: storage.PersistentVolume, node: LabelledNode) -> bool:

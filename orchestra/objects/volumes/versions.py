@@ -19,6 +19,8 @@ VERSION: Final = "orchestra.dev/version"
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
+# Ends the failure that a node reports for a provisioned volume whose folder is gone.
+FOLDER_IS_MISSING: Final = " is missing: mount its disk, or restore the folder"
 
 
 class Version(NamedTuple):

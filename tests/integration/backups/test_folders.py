@@ -85,13 +85,15 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert [each.read_text() for each in vault.path.glob("data.before-restore-*/rows")] == ["newer"]
     assert not list(vault.path.glob("*restoring"))
 
-    # A stopped service is saved too. After the loss of the disk, it starts and writes new files.
+    # A stopped service is saved too. After the loss of the disk, its owner lets it start and write new files.
     await vault.type("compose stop")
     assert "2 of 2 volumes" in (await vault.type(f"snapshot save {file} --volumes")).out
     shutil.rmtree(data)
     (vault.path / "state.json").unlink()
     # As under Docker, the old container could not mount a directory where it has had the file.
     await vault.type(f"delete pods -n {name} -l orchestra.dev/compose-service=app")
+    for path in ("./data", "./state.json"):
+        await vault.type(f"volume start-empty {path} -n {name}")
     await vault.type("compose start worker")
     await vault.type("compose start app")
     await until((data / "seen").exists)
@@ -100,6 +102,21 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     await vault.type(said.err.splitlines()[-1].strip().removeprefix("orchestra "))
     assert ((data / "rows").read_text(), (vault.path / "state.json").read_text()) == ("saved", "{}")
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
+
+    # In a new checkout, the services wait for their data, which no backup saves, until a restore brings it.
+    await running_pods(site, name)
+    await vault.type("compose down")
+    shutil.rmtree(data)
+    vault.write("data/.gitkeep", "")
+    said = await vault.type("compose up -d app", code=1)
+    assert said.err.index(f"backup restore ./data -n {name}") < said.err.index("volume start-empty ./data")
+    await until(site.client.summary, lambda summary: "lacks its data" in str(summary.problems))
+    assert f"backup restore ./data -n {name}" in (await vault.type("status", code=1)).out
+    assert "it lacks its data" in (await vault.type(f"snapshot save {file}2 --volumes", code=1)).err
+    assert os.listdir(data) == [".gitkeep"]
+    await vault.type(f"snapshot restore-volumes {file}")
+    await vault.type("compose up -d")
+    assert (await vault.type("compose exec -T app cat /data/rows")).out == "saved"
 
 
 async def test_listings_name_folders_and_dumps_as_a_restore_takes_them(site, vault):

@@ -111,17 +111,17 @@ async def test_one_command_brings_back_projects_and_a_stateful_set(site, tmp_pat
     assert "5 of 5 volumes" in (await admin.type(f"snapshot save {tmp_path}/backup --volumes")).out
 
     await lose_n1(site)
-    assert "restore-volumes" in (await notes.type("compose up -d", code=1)).err
+    assert "backup restore rows" in (await notes.type("compose up -d", code=1)).err
     shutil.rmtree(notes.path)
     # The new node has a fresh clone of this project.
     (wiki.path / "data/rows").rename(wiki.path / "data/.gitkeep")
-    await until(lambda: printed(admin, "status"), lambda text: "notes/rows was on node n1, which no" in text)
-    await until(lambda: printed(admin, "why statefulset/db -n notes"), lambda text: "restore-volumes" in text)
+    await until(lambda: printed(admin, "status"), lambda text: "notes/rows lacks its data" in text)
+    await until(lambda: printed(admin, "why statefulset/db -n notes"), lambda text: "backup restore" in text)
     await admin.type("delete pod db-0 --force")
     await until(lambda: site.client.list(POD, "default"), lambda pods: "Unschedulable" in str(pods.items))
     why = await printed(admin, "why pod/db-0")
     assert "which no longer exists" in why
-    assert "snapshot restore-volumes" in why
+    assert "backup restore" in why
 
     said = await admin.type(f"snapshot restore-volumes {tmp_path}/backup")
     assert "Warning" not in said.err

@@ -42,6 +42,8 @@ class AgentOutbox:
         # Both are keyed by uid.
         self._pods: dict[str, wire.PodReport] = {}
         self._volumes: dict[str, wire.VolumeReport] = {}
+        # By namespace and path.
+        self._folders: dict[tuple[str, str], wire.FolderReport] = {}
         self._events: deque[core.Event] = deque(maxlen=_EVENTS_MAX)
         self._node: wire.NodeReport | None = None
         self._disks: wire.DiskReport | None = None
@@ -118,6 +120,11 @@ class AgentOutbox:
     def report_volume(self, report: wire.VolumeReport) -> None:
         """Queues the result of creating or deleting a volume's storage, in place of an older unsent one."""
         self._volumes[report.uid] = report
+        self._changed.set()
+
+    def report_folder(self, path: str, report: wire.FolderReport) -> None:
+        """Queues the record of a host folder, in place of an older unsent one."""
+        self._folders[report.namespace, path] = report
         self._changed.set()
 
     def record(self, event: core.Event) -> None:
@@ -254,6 +261,8 @@ class AgentOutbox:
             await write(wire.AgentMessage(load_report=self._loads.popleft()))
         while self._volumes:
             await write(wire.AgentMessage(volume_report=self._volumes.pop(next(iter(self._volumes)))))
+        while self._folders:
+            await write(wire.AgentMessage(folder_report=self._folders.pop(next(iter(self._folders)))))
         # Reports that arrive meanwhile wait for the next call, so that heartbeats are not starved.
         for _ in range(math.ceil(len(self._pods) / _PODS_PER_MESSAGE)):
             batch = [self._pods.pop(uid) for uid in list(self._pods)[:_PODS_PER_MESSAGE]]

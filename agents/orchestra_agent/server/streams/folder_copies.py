@@ -11,6 +11,7 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
+from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
@@ -23,6 +24,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import work_folder_of
 from orchestra_agent.volumes.copier.live.measuring import measure
+from orchestra_agent.volumes.persistent_volumes.folder_contents import read_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
 
 _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_UP)
@@ -101,6 +103,7 @@ class _Folder:
             result.kept = os.path.exists(self._real)
             result.is_empty = not result.kept or is_empty(self._real)
             result.host_folder.path = self._folder.path
+            result.missing = self._why_missing()
         if result.kept:
             for parent in Path(self._folder.path).parents:
                 status = parent.stat()
@@ -111,6 +114,16 @@ class _Folder:
         if origin := self._records.origin(self._real):
             result.host_folder.origins.append(origin)
         return result
+
+    def _why_missing(self) -> str:
+        for record in filter(None, map(folder_records.decode, self._folder.records)):
+            real = os.path.realpath(record.path)
+            # A tenant may have written the record.
+            if not is_within(real, self._real):
+                continue
+            if why := folder_records.why_missing(record, read_contents(real)):
+                return f"{record.path} {why}"
+        return ""
 
     def mark_restored(self) -> None:
         self._records.drop_origin(self._real)

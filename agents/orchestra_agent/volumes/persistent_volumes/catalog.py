@@ -10,7 +10,8 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 
-from orchestra.objects.volumes import are_bound
+from orchestra.objects.copying import copy_of
+from orchestra.objects.volumes import are_bound, why_held
 from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
@@ -87,6 +88,12 @@ class VolumeCatalog:
         self.failures[volume] = why
         self._notify()
 
+    def check_again(self, volume: str) -> None:
+        """Makes the provisioner look at a volume's folder, as if the master had sent the volume again."""
+        if volume in self.volumes and volume not in self.failures:
+            self.volumes[volume] = copy_of(self.volumes[volume])
+            self._notify()
+
     def set_mirror_size(self, volume: str, size: int | None) -> None:
         """Updates `usable_mirrors`. None means that pods cannot start with the volume."""
         if self.usable_mirrors.get(volume) != size:
@@ -116,6 +123,11 @@ class VolumeCatalog:
     def why_erased(self, name: str) -> str:
         """Returns an error message if the master lists a volume that the node has erased, and else ""."""
         return _ERASED_MESSAGE if name in self.erased else ""
+
+    def why_unusable(self, volume: storage.PersistentVolume) -> str:
+        """Returns why no pod may start with a volume, whatever is on the disk, or ""."""
+        name = volume.metadata.name
+        return OUTDATED_MESSAGE if self.is_outdated(name) else why_held(volume) or self.why_erased(name)
 
     def used_by(self, uid: str) -> set[str]:
         """Returns the names of the volumes that a pod may have open."""

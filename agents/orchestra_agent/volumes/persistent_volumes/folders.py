@@ -18,6 +18,7 @@ from orchestra.aio.actor import OnDemand
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
+from orchestra.objects.volumes.versions import FOLDER_IS_MISSING
 from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
@@ -42,9 +43,7 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
             # A clean-up is about to replace the folder with the symlink to the mirrored file system.
             raise VolumeFailure(f"{path} is still the folder from before the volume was mirrored")
     if not path.is_dir():
-        raise VolumeFailure(
-            f"{path} is missing: mount its disk, restore the folder, or make an empty one to start over"
-        )
+        raise VolumeFailure(f"{path}{FOLDER_IS_MISSING}")
     return path
 
 

@@ -11,7 +11,7 @@ import json
 import os
 import threading
 import time
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -69,8 +69,18 @@ def mounts_of(pod: core.Pod, catalog: VolumeCatalog) -> list[HostMount]:
 
 
 @contextlib.asynccontextmanager
-async def acquiring(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> AsyncIterator[None]:
-    """Registers a starting pod, whose paths the block creates. Raises: VolumeFailure during their restore."""
+async def acquiring(
+    pod: core.Pod,
+    catalog: VolumeCatalog,
+    data_dir: Path,
+    check: Callable[[], Awaitable[set[str]]] | None = None,
+) -> AsyncIterator[None]:
+    """Registers a starting pod, whose paths the block creates.
+
+    check: raises unless the paths have their data, and returns those that begin afresh.
+
+    Raises: VolumeFailure during their restore.
+    """
     mounts = mounts_of(pod, catalog)
     if not mounts:
         yield
@@ -87,6 +97,8 @@ async def acquiring(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path) -> As
     records = FolderRecords(data_dir, pod.metadata.namespace)
     fresh = await asyncio.to_thread(records.fresh_paths, mounts)
     await asyncio.to_thread(records.note, mounts, is_starting=True)
+    if check is not None:
+        fresh |= await check()
     try:
         yield
     finally:

@@ -10,6 +10,7 @@ import stat
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import OnDemand
 from orchestra.base.errors import BadRequest
@@ -20,10 +21,13 @@ from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
-from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
+
+if TYPE_CHECKING:
+    from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +42,7 @@ class VolumeAccess:
     # Shows the pods' volumes in the kubelet's folder.
     views: KubeletViews = field(default_factory=KubeletViews)
     mirrors: OnDemand[MirrorControl] | None = None
+    folder_guard: "OnDemand[FolderGuard] | None" = None
 
 
 def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) -> storage.PersistentVolume:
@@ -58,11 +63,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    # After the cluster is restored from a backup, the master may send an older version of the
-    # PersistentVolume object than this node has already received.
-    if catalog.is_outdated(volume.metadata.name):
-        raise VolumeFailure(OUTDATED_MESSAGE)
-    if why := volumes.why_held(volume) or catalog.why_erased(volume.metadata.name):
+    if why := catalog.why_unusable(volume):
         raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")

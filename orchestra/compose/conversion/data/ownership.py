@@ -4,8 +4,10 @@ from collections.abc import Sequence
 
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data.folders import Use, is_listed, rival_of
+from orchestra.compose.conversion.data.recorded import recorded_data
 from orchestra.compose.conversion.locations import DataLocation, Locations
 from orchestra.compose.project import KeyPath
+from orchestra.objects.findings.missing_data import start_empty_advice
 
 
 def check_ownership(
@@ -47,12 +49,16 @@ def stays_in_other_folder(
     is_deployed = use.service == stored.service and context.deployed_container(use.service) is not None
     # An earlier release gave the stored path to every folder, so the present one may have used it all along.
     may_be_own = not known and use.resembles(stored.use)
+    has_data = use.resembles(stored.use) and recorded_data(context, stored.path, use.target) is not None
     if is_writable and (is_deployed or may_be_own):
         _refuse(context, stored, "the project in another folder", path)
+    elif is_writable and has_data:
+        advice = start_empty_advice(context.namespace, stored.path)
+        _refuse(context, stored, "the project in another folder", path, f". {advice}")
     return False
 
 
-def _refuse(context: Context, stored: DataLocation, owner: str, path: KeyPath) -> None:
+def _refuse(context: Context, stored: DataLocation, owner: str, path: KeyPath, more: str = "") -> None:
     if context.target.files is None:
         advice = "Give this project another name. If it is the same one, deploy it once with that mount"
     else:
@@ -60,4 +66,6 @@ def _refuse(context: Context, stored: DataLocation, owner: str, path: KeyPath) -
             "Give this project a name of its own, with -p or `name:`. If it is the same project, "
             "`orchestra compose up --reuse-data` gives it that data"
         )
-    context.error(path, f"{stored.source} is already {stored.place}, with the data of {owner}. {advice}")
+    context.error(
+        path, f"{stored.source} is already {stored.place}, with the data of {owner}. {advice}{more}"
+    )

@@ -1,7 +1,8 @@
 """Sends each agent the ConfigMaps and Secrets that the pods on its node refer to, and no others.
 
 A *config* is a ConfigMap or a Secret. ClusterTrustBundles that a pod mounts are sent as synthetic ConfigMaps,
-which are not in the store.
+which are not in the store. A pod with host paths or claims also needs its namespace's records of host
+folders.
 """
 
 from collections import Counter
@@ -11,7 +12,7 @@ from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.feeds.trust_bundles import TrustBundles
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
-from orchestra.objects.pods.references import config_references
+from orchestra.objects.pods.references import FOLDER_RECORDS, config_references, needs_folder_records
 from orchestra.objects.pods.trust_bundles import bundle_config_map_name, projected_bundles
 from orchestra.pb import certificates, core
 from orchestra.store.informer import Informer, Informers, latest
@@ -34,7 +35,10 @@ def _configs_of(pod: core.Pod | None) -> set[tuple[str, _ConfigKey]]:
     node = pod.spec.nodeName if pod is not None else ""
     if pod is None or not node:
         return set()
-    return {(node, (kind, pod.metadata.namespace, name)) for kind, name in config_references(pod)}
+    references = config_references(pod)
+    if needs_folder_records(pod):
+        references |= {(CONFIG_MAP.singular, FOLDER_RECORDS)}
+    return {(node, (kind, pod.metadata.namespace, name)) for kind, name in references}
 
 
 class ConfigFeed:

@@ -28,6 +28,7 @@ from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.control.why.sentences import RESTORE_COMMAND
 from orchestra.objects import kinds, volumes
 from orchestra.objects.field_selectors import FieldRequirement, FieldSelector
+from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.findings.failed_checks import SEE_LEADERS_LOG
 from orchestra.objects.findings.finding import Finding
@@ -375,6 +376,7 @@ class CauseChain:
         step = await self._add_step(
             claim, depth, state, "It has its volume." if state == pb.WELL else f"{status}."
         )
+        _add_findings(step, filter(None, [missing_data.of_claim(claim)]))
         if volume is not None and await self._permissions.may_list(kinds.PERSISTENT_VOLUME):
             if lost := list(lost_volume_findings([volume], self._informers.of(kinds.NODE).names(""))):
                 step.state = pb.BAD

@@ -89,7 +89,7 @@ class FolderRestore:
                 restore.reporter.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
                 self._note_restored(saved)
                 return
-            if not (found.has_data or found.is_empty or data.problem):
+            if not (found.has_data or found.is_empty or found.is_missing or data.problem):
                 raise OrchestraError(self.sources.refusal_to_overwrite(saved))
         if plan is None or data.problem:
             lack = f"the backup lacks it: {data.problem}. {await self.sources.advice(saved)}"

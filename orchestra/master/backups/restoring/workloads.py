@@ -2,11 +2,14 @@
 
 import asyncio
 import copy
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Self, cast
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
+from orchestra.client.waiting.missing_data import release_folders
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import (
     NodeData,
@@ -38,6 +41,7 @@ from orchestra.objects.pods.fencing import is_pinned
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.placement import named_nodes
 from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.inventory import (
     INVENTORY_KINDS,
@@ -83,6 +87,8 @@ class Relocation:
         # The data that this command has restored, or has found intact.
         self._restored: set[NodeData] = set()
         self._plans: dict[SavedVolume, FolderPlan] = {}
+        # By namespace: the places at which moved workloads begin without their data.
+        self._unsaved: defaultdict[str, list[FolderRecord]] = defaultdict(list)
 
     @classmethod
     async def survey(cls, restore: Restore, sources: SavedSources, stored: StoredObjects, old: str) -> Self:
@@ -229,6 +235,7 @@ class Relocation:
                 self._report(obj, move)
             if move.is_possible:
                 plans += folder_plan.move(obj, move.node, self._existing)
+                self._unsaved[obj.metadata.namespace] += (FolderRecord(move.node, it) for it in move.unsaved)
         for obj in objects:
             for plan in plans:
                 if plan.target.namespace == obj.metadata.namespace:
@@ -264,11 +271,17 @@ class Relocation:
         new = copy.deepcopy(old)
         self.relocate(new, only_restored=only_restored)
         changed = [after for before, after in zip(old, new, strict=True) if after != before]
+        await self.release_unsaved()
         for obj in changed:
             await self._replace(obj)
             if nodes := named_nodes(pod_spec_of(obj)):
                 self._restore.reporter.print_line(f"{_title(obj)} moves to node {min(nodes)}")
         await self._delete_stranded_pods({each.metadata.namespace for each in changed})
+
+    async def release_unsaved(self) -> None:
+        """Lets the workloads that `relocate` has moved start without the paths that the backup lacks."""
+        for namespace, places in self._unsaved.items():
+            await release_folders(self._restore.client, namespace, partial(_if_recorded, places))
 
     async def _replace(self, obj: ApiObject) -> None:
         client = self._restore.client
@@ -313,6 +326,10 @@ class Relocation:
             return has_moved
         # A pinned pod outlasts its Node, to protect data that is now a separate copy. Others expire.
         return is_pinned(pod) and (has_moved or not self._restored.isdisjoint(move.data))
+
+
+def _if_recorded(places: list[FolderRecord], records: list[FolderRecord]) -> list[FolderRecord]:
+    return places if records else []
 
 
 def _title(obj: SavedObject) -> str:

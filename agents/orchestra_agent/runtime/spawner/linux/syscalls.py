@@ -70,6 +70,8 @@ _SYS_PIDFD_GETFD = 438
 # Maps prefixes of `uname -m` to the system call's numbers for (32-bit programs, 64-bit programs).
 _SYS_BPF = {("x86_64", "i686"): (357, 321), ("aarch64", "arm"): (386, 280), ("riscv",): (280, 280)}
 _SYS_KEYCTL = {("x86_64", "i686"): (288, 250), ("aarch64", "arm"): (311, 219), ("riscv",): (219, 219)}
+_SYS_STATX = {("x86_64", "i686"): (383, 332), ("aarch64", "arm"): (397, 291), ("riscv",): (291, 291)}
+_STATX_BTIME = 0x800
 _SYS_SECCOMP = {("x86_64", "i686"): (354, 317), ("aarch64", "arm"): (383, 277), ("riscv",): (277, 277)}
 _SECCOMP_SET_MODE_FILTER = 1
 # SECCOMP_FILTER_FLAG_NEW_LISTENER, and SPEC_ALLOW, without which kernels before 5.16 slow the process down.
@@ -292,6 +294,16 @@ def set_domain_name(name: str) -> None:
 def sync_file_system(fd: int) -> None:
     """Calls syncfs(2), which writes all changes of the file system that has this open file to its disk."""
     _check(_libc.syncfs(fd), "syncfs")
+
+
+def birth_time_ns(path: str) -> int:
+    """Returns when a file was created, or 0 if that is unknown. Source: statx(2)."""
+    status = ctypes.create_string_buffer(256)
+    arguments = ctypes.c_long(_AT_FDCWD), os.fsencode(path), ctypes.c_long(0), ctypes.c_long(_STATX_BTIME)
+    if _libc.syscall(_syscall_number("statx", _SYS_STATX), *arguments, status) < 0:
+        return 0
+    mask, seconds, nanoseconds = struct.unpack_from("=I76xqI", status)
+    return int(seconds * 1_000_000_000 + nanoseconds) if mask & _STATX_BTIME else 0
 
 
 def set_file_user(user: int, group: int) -> tuple[int, int]:

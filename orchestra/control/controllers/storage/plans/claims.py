@@ -128,6 +128,9 @@ def _plan_binding(claim: Claim, observed: ClaimObserved) -> BinderStep:
             if csi.is_csi(volume):
                 changed.metadata.annotations.update({_BIND_COMPLETED: "yes", BOUND_BY_CONTROLLER: "yes"})
             return BinderStep("update", changed)
+    if matching.unused_kept_volume(claim, observed.reserved) is not None:
+        # A new volume would be empty. `missing_data.py` tells the owner.
+        return BinderStep()
     if candidates := _candidates(claim, observed):
         return _reserve(claim, candidates[0])
     if matching.lacks_class(claim) and observed.default_class:

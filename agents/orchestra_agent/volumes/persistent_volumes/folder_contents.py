@@ -1,0 +1,94 @@
+"""Reads the `Contents` of a host folder. The functions block."""
+
+import hashlib
+import os
+import re
+import stat
+from collections import deque
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+from typing import Final
+
+from orchestra.objects.volumes.folder_records import NAMES_MAX, PLACEHOLDER, Contents
+from orchestra.objects.volumes.host_paths import is_within
+from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
+from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX
+
+# Placeholders, and what programs remove when they stop. Neither shows whether a folder has its data.
+_NO_DATA: Final = re.compile(
+    rf"{PLACEHOLDER.pattern}"
+    rf"|.*(\.(pid|lock|sock|tmp)|-(wal|shm|journal)|{re.escape(WORK_SUFFIX)}|{re.escape(ASIDE_INFIX)}.*)",
+    re.S,
+)
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+
+
+def read_contents(path: str, *, older_than: float | None = None) -> Contents:
+    """`older_than` leaves out the files that have changed since this Unix time. Raises: OSError."""
+    try:
+        status = os.stat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return Contents(boot=_boot_if_volatile(path))
+    except PermissionError:
+        return Contents(has_more=True)
+    # File systems reuse an inode's number at once.
+    directory = f"{os.statvfs(path).f_fsid:x}/{status.st_ino}.{syscalls.birth_time_ns(path)}"
+    contents = Contents(directory, boot=_boot_if_volatile(path))
+    if not stat.S_ISDIR(status.st_mode):
+        return contents._replace(files=(_hash(""),) if status.st_size else ())
+    files = []
+    try:
+        entries = list(islice(_entries(path), NAMES_MAX + 1))
+    except PermissionError:
+        return contents._replace(has_more=True)
+    for entry in entries:
+        is_file = entry.is_file(follow_symlinks=False) or entry.is_symlink()
+        if is_file and (older_than is None or _is_older(entry, older_than)):
+            files.append(_hash(entry.path.removeprefix(path)))
+    return contents._replace(files=tuple(files), has_more=len(entries) > NAMES_MAX)
+
+
+def set_aside_copy(path: str) -> str:
+    """Returns the newest folder in which a restore has kept a path's previous content, or ""."""
+    parent, name = os.path.split(path)
+    try:
+        names = [each for each in os.listdir(parent) if each.startswith(name + ASIDE_INFIX)]
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return ""
+    return mountinfo.printable(os.path.join(parent, max(names))) if names else ""
+
+
+def _entries(path: str) -> Iterator[os.DirEntry[str]]:
+    """Walks a folder breadth first."""
+    folders = deque([path])
+    while folders:
+        try:
+            listing = os.scandir(folders.popleft())
+        except (FileNotFoundError, NotADirectoryError):
+            # The pod has just removed it.
+            continue
+        with listing:
+            for entry in (each for each in listing if not _NO_DATA.fullmatch(each.name)):
+                if entry.is_dir(follow_symlinks=False):
+                    folders.append(entry.path)
+                yield entry
+
+
+def _is_older(entry: os.DirEntry[str], time: float) -> bool:
+    try:
+        return entry.stat(follow_symlinks=False).st_mtime < time
+    except FileNotFoundError:
+        return False
+
+
+def _hash(relative_path: str) -> str:
+    # The role `view` reads the records.
+    return hashlib.sha256(os.fsencode(relative_path)).hexdigest()[:6]
+
+
+def _boot_if_volatile(path: str) -> str:
+    existing = next(filter(os.path.exists, (path, *map(str, Path(path).parents))))
+    mount = mountinfo.mount_of(existing)
+    is_volatile = is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs")
+    return _BOOT_ID.read_text().strip() if is_volatile else ""

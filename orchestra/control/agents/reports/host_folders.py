@@ -1,0 +1,76 @@
+"""Writes an agent's FolderReports to the records of their namespaces."""
+
+import asyncio
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from orchestra.base.errors import ApiError, Forbidden, NotFound
+from orchestra.base.log import get_logger
+from orchestra.objects.kinds import CONFIG_MAP
+from orchestra.objects.volumes import folder_records
+from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
+from orchestra.pb import agent_v1_pb2 as agent
+from orchestra.pb import core, meta
+from orchestra.store.events import Recorder
+from orchestra.store.folder_caches import FolderCaches
+from orchestra.store.informer import Informers
+from orchestra.store.objects import ObjectStore, authors
+
+log = get_logger("agents")
+
+_RECORD_CHARS_MAX: Final = 16_384
+
+
+async def change_records(
+    objects: ObjectStore, namespace: str, change: Callable[[core.ConfigMap], bool | None]
+) -> None:
+    """Like `ObjectStore.mutate` for a namespace's records, which need not exist yet. Raises: ApiError."""
+    # A policy for users' ConfigMaps, such as a required label, must not leave the data unguarded.
+    with authors.writing_as(authors.EXEMPT):
+        try:
+            await objects.mutate(CONFIG_MAP, namespace, RECORDS, change)
+        except NotFound:
+            created = core.ConfigMap(metadata=meta.ObjectMeta(namespace=namespace, name=RECORDS))
+            if change(created) is not False:
+                await objects.create(created)
+
+
+class FolderReportWriter:
+    """Writes the reports of one session. The agent repeats a report until it sees the record."""
+
+    def __init__(self, objects: ObjectStore, informers: Informers, recorder: Recorder, node: str) -> None:
+        self._objects = objects
+        self._caches = FolderCaches(informers)
+        self._recorder = recorder
+        self._node = node
+        # By namespace and path.
+        self._waiting: dict[tuple[str, str], tuple[core.Pod, FolderRecord]] = {}
+        self._wake = asyncio.Event()
+
+    def enqueue(self, report: agent.FolderReport) -> None:
+        """Queues a report, unless it is about a path that no pod of the node mounts."""
+        record = folder_records.decode(report.record) if len(report.record) <= _RECORD_CHARS_MAX else None
+        pod = self._caches.pods.get(report.namespace, report.pod)
+        if record is None or pod is None or {record.node, pod.spec.nodeName} != {self._node}:
+            return
+        if any(each.path == record.path for each in self._caches.uses_of(pod)):
+            self._waiting[report.namespace, record.path] = pod, record.reported
+            self._wake.set()
+
+    async def run(self) -> None:
+        while True:
+            await self._wake.wait()
+            self._wake.clear()
+            while self._waiting:
+                await self._write(*self._waiting.pop(next(iter(self._waiting))))
+
+    async def _write(self, pod: core.Pod, record: FolderRecord) -> None:
+        change = partial(folder_records.apply_report, reported=record)
+        try:
+            await change_records(self._objects, pod.metadata.namespace, change)
+        except (Forbidden, folder_records.TooManyRecords) as error:
+            why = f"The pod would not wait if {record.path} lost its data, which cannot be recorded: {error}"
+            self._recorder.record(pod, "Warning", "FolderNotRecorded", why, host=self._node)
+        except ApiError as error:
+            log.debug("cannot write a folder's record yet", node=self._node, why=error)

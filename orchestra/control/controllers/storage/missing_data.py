@@ -1,0 +1,250 @@
+"""Tells claims and host folders that lack their data how to get it back, and ends the wait when it may end.
+
+Nodes find out that data is missing, and keep its pods from starting. A key with a name is that of a claim,
+and one without stands for the folders of a namespace.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from orchestra.aio.workqueue import WorkQueue
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.control.controllers.framework.contract import (
+    DONE,
+    ControllerContext,
+    Key,
+    ReconcileResult,
+    key_of,
+)
+from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.control.controllers.plans.pods import is_active, is_finished
+from orchestra.control.controllers.storage.plans import missing_data as plans
+from orchestra.control.controllers.storage.plans.copies.restore_placement import NodeData, new_nodes
+from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
+from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
+from orchestra.objects.findings.missing_data import DATA_MISSING, START_EMPTY, GoodBackups
+from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes import folder_records, folders, matching
+from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
+from orchestra.objects.volumes.folder_uses import FolderUse
+from orchestra.pb import core, storage
+from orchestra.store.folder_caches import FolderCaches
+from orchestra.store.informer import BY_NODE, latest
+from orchestra.store.objects import authors
+
+# While data is missing, no event tells of a change of the backups, or of room on the node that has the data.
+_AGAIN: Final = ReconcileResult(requeue_after_ns=10 * NS_PER_SECOND)
+
+
+class MissingDataReconciler:
+    def __init__(self, context: ControllerContext, backups: GoodBackups, why_unplaced: WhyUnplaced) -> None:
+        self.queue: WorkQueue[Key] = WorkQueue(rng=context.rng)
+        self._objects = context.objects
+        self._recorder = context.recorder("missing-data")
+        self._backups = backups
+        self._why_unplaced = why_unplaced
+        # The records whose pod was deleted since its former node has become fit. A successor that comes here
+        # all the same stays.
+        self._sent_back: set[Key] = set()
+        self._caches = caches = FolderCaches(context.informers)
+        self._nodes = context.informers.of(NODE)
+        self.informers = (*caches.informers, caches.config_maps, self._nodes)
+        caches.claims.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
+        caches.volumes.subscribe(lambda old, new: self._enqueue_claim_of(latest(old, new)))
+        caches.config_maps.subscribe(self._config_map_changed)
+        self._nodes.subscribe(self._node_changed)
+
+    def all_keys(self) -> list[Key]:
+        return [*map(key_of, self._caches.claims.list()), *self._folder_keys()]
+
+    def _folder_keys(self) -> list[Key]:
+        return [(namespace, "") for namespace in self._caches.namespaces_with_records()]
+
+    def _enqueue_claim_of(self, volume: storage.PersistentVolume) -> None:
+        if volume.spec.claimRef.name:
+            self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
+
+    def _config_map_changed(self, old: core.ConfigMap | None, new: core.ConfigMap | None) -> None:
+        if new is not None and new.metadata.name == RECORDS:
+            self.queue.add((new.metadata.namespace, ""))
+
+    def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
+        if old is None or new is None:
+            for key in self._folder_keys():
+                self.queue.add(key)
+            for volume in self._caches.volumes.list():
+                if volumes.node_of(volume) == latest(old, new).metadata.name:
+                    self._enqueue_claim_of(volume)
+
+    async def reconcile(self, key: Key) -> ReconcileResult:
+        namespace, name = key
+        if not name:
+            return await self._reconcile_folders(namespace)
+        claim = self._caches.claims.get(*key)
+        return DONE if claim is None else await self._reconcile_claim(claim)
+
+    # -- claims ----------------------------------------------------------------------------------------
+
+    async def _reconcile_claim(self, claim: storage.PersistentVolumeClaim) -> ReconcileResult:
+        volume = self._caches.volume_of(claim)
+        has_node = volume is not None and self._nodes.get("", volumes.node_of(volume)) is not None
+        lost = volume if volume is not None and plans.lacks_data(volume, has_node=has_node) else None
+        kept = matching.unused_kept_volume(claim, self._caches.volumes_for(matching.claim_key(claim)))
+        annotations = claim.metadata.annotations
+        text = ""
+        if annotations.get(START_EMPTY) == claim.metadata.uid:
+            if not await self._start_empty(claim, lost, kept):
+                return _AGAIN
+        elif lost is not None:
+            text = plans.lost_volume_text(
+                lost, await self._backups(claim.metadata.namespace), has_node=has_node
+            )
+        elif kept is not None:
+            text = plans.kept_volume_text(claim, kept)
+        if annotations.get(DATA_MISSING, "") != text or START_EMPTY in annotations:
+            await self._annotate(claim, text)
+        return _AGAIN if text else DONE
+
+    async def _annotate(self, claim: storage.PersistentVolumeClaim, text: str) -> None:
+        def change(stored: storage.PersistentVolumeClaim) -> None:
+            annotations = stored.metadata.annotations
+            if annotations.get(START_EMPTY) == claim.metadata.annotations.get(START_EMPTY):
+                annotations.pop(START_EMPTY, None)
+            annotations.pop(DATA_MISSING, None)
+            if text:
+                annotations[DATA_MISSING] = text
+
+        changed = await self._objects.mutate(
+            PERSISTENT_VOLUME_CLAIM, *key_of(claim), change, uid=claim.metadata.uid
+        )
+        await self._caches.claims.wait_revision(int(changed.metadata.resourceVersion))
+        if finding := missing_data.of_claim(changed):
+            self._recorder.record(changed, "Warning", "DataMissing", str(finding))
+            for pod in filter(is_active, self._caches.pods_using(matching.claim_key(claim))):
+                self._recorder.record(pod, "Warning", "DataMissing", str(finding))
+
+    async def _start_empty(
+        self,
+        claim: storage.PersistentVolumeClaim,
+        lost: storage.PersistentVolume | None,
+        kept: storage.PersistentVolume | None,
+    ) -> bool:
+        """Erases nothing. Returns False if no node can take the place of a deleted one."""
+        if kept is not None:
+            await self._change_volume(kept, matching.supersede)
+        if lost is None:
+            return True
+        former = volumes.node_of(lost)
+        pods = self._caches.pods_using(matching.claim_key(claim))
+        namespace = claim.metadata.namespace
+        # The pods' other claims decide where this one may be.
+        others = (self._caches.claims.get(namespace, it) for pod in pods for it in volumes.claim_names(pod))
+        bound = (self._caches.volume_of(each) for each in others if each is not None)
+        data = {
+            NodeData(namespace, volumes.node_of(each), each.spec.claimRef.name)
+            for each in (lost, *bound)
+            if each is not None and volumes.node_of(each)
+        }
+        node = new_nodes(data, self._nodes.list(), pods)[NodeData(namespace, former, claim.metadata.name)]
+        if not node:
+            self._recorder.record(claim, "Warning", "DataMissing", "no ready node can run the claim's pods")
+            return False
+        await self._change_volume(lost, partial(plans.provide_again, node=node))
+        # A pinned pod outlasts its Node, to protect data that the claim has now left.
+        for pod in (each for each in pods if each.spec.nodeName == former != node):
+            options = delete_options(pod)
+            options.gracePeriodSeconds = 0
+            await unless_gone(self._objects.delete(POD, *key_of(pod), options))
+        return True
+
+    async def _change_volume(
+        self, volume: storage.PersistentVolume, change: Callable[[storage.PersistentVolume], None]
+    ) -> None:
+        changed = await self._objects.mutate(
+            PERSISTENT_VOLUME, *key_of(volume), change, uid=volume.metadata.uid
+        )
+        await self._caches.volumes.wait_revision(int(changed.metadata.resourceVersion))
+
+    # -- host folders ----------------------------------------------------------------------------------
+
+    async def _reconcile_folders(self, namespace: str) -> ReconcileResult:
+        doubtful = [
+            each
+            for each in self._caches.records(namespace)
+            if each.missing or (each.file_count and each.uses and self._nodes.get("", each.node) is None)
+        ]
+        for record in doubtful:
+            await self._reconcile_folder(namespace, record)
+        return _AGAIN if doubtful else DONE
+
+    def _waiting_for(self, namespace: str, record: FolderRecord) -> list[tuple[core.Pod, FolderUse]]:
+        has_node = self._nodes.get("", record.node) is not None
+        if has_node and record.missing == missing_data.NODE_IS_GONE:
+            return []
+        return [
+            (pod, use)
+            for pod in self._caches.pods.list(namespace)
+            # A pod that is pinned to a deleted node stays there, or its successor finds no node.
+            if (is_active(pod) or not has_node) and not is_finished(pod)
+            for use in self._caches.uses_of(pod)
+            if (pod.spec.nodeName, use.path) == (record.node, record.path)
+            or (not has_node and not pod.spec.nodeName and use.identity in record.uses)
+        ]
+
+    async def _reconcile_folder(self, namespace: str, record: FolderRecord) -> None:
+        waiting = self._waiting_for(namespace, record)
+        if not waiting:
+            # The evidence stays, for the next pod and for backups.
+            await self._replace(namespace, record, replace(record.reported, missing=""))
+        elif record.former_node and all(self._caches.has_folder_on_each_node(*each) for each in waiting):
+            await self._replace(
+                namespace, record, folder_records.approved(record, folder_records.START_EMPTY)
+            )
+        else:
+            title = record.claim or folders.title_in_project(
+                waiting[0][0], record.path, self._caches.config_maps.list(namespace)
+            )
+            has_node = self._nodes.get("", record.node) is not None
+            told = replace(
+                record, title=title, missing=record.missing if has_node else missing_data.NODE_IS_GONE
+            )
+            told = replace(told, remedy=plans.folder_remedy(namespace, told, await self._backups(namespace)))
+            await self._replace(namespace, record, told)
+            for pod, _ in waiting:
+                if not has_node and told != record:
+                    self._recorder.record(
+                        pod, "Warning", "DataMissing", str(missing_data.of_folder(namespace, told))
+                    )
+                await self._send_back(pod, record)
+
+    async def _replace(self, namespace: str, old: FolderRecord, new: FolderRecord) -> None:
+        def change(config_map: core.ConfigMap) -> bool:
+            is_current = old in folder_records.read_records(config_map)
+            folder_records.put(config_map, new)
+            return is_current
+
+        if new != old:
+            with authors.writing_as(authors.EXEMPT):
+                await unless_gone(self._objects.mutate(CONFIG_MAP, namespace, RECORDS, change))
+
+    async def _send_back(self, pod: core.Pod, record: FolderRecord) -> None:
+        """Deletes a waiting pod if the node that has its data can run its successor."""
+        node = self._nodes.get("", record.former_node)
+        # A Job would count the deletion as a failure.
+        is_replaced = controller_of(pod.metadata) is not None and pod.spec.restartPolicy == "Always"
+        if node is None or record.former_node == record.node or not is_replaced:
+            return
+        key = pod.metadata.namespace, record.key
+        present = self._caches.pods.by_index(BY_NODE, record.former_node)
+        if not is_ready(node) or self._why_unplaced([pod], node, present):
+            self._sent_back.discard(key)
+        elif key not in self._sent_back:
+            self._sent_back.add(key)
+            why = f"The pod is deleted, because node {record.former_node} has its data, and can run it again"
+            self._recorder.record(pod, "Normal", "DataElsewhere", why)
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))

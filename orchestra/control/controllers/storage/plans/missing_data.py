@@ -1,0 +1,89 @@
+"""Decides which claims lack the data of a provisioned volume, and words all remedies for missing data."""
+
+from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime
+
+from orchestra.base.errors import BadRequest
+from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
+from orchestra.objects.findings.missing_data import GoodBackup
+from orchestra.objects.volumes import matching
+from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.folder_records import FolderRecord
+from orchestra.objects.volumes.host_paths import is_within
+from orchestra.objects.volumes.versions import FAILURE, advance
+from orchestra.pb import storage
+
+
+def _time_text(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def lacks_data(volume: storage.PersistentVolume, *, has_node: bool) -> bool:
+    """Whether a provisioned volume's folder or node is gone. A mirrored volume has its own rules."""
+    is_plain = volumes.node_of(volume) and not volumes.is_mirrored(volume)
+    has_had_folder = volumes.PROVIDED in volume.metadata.annotations
+    return bool(is_plain) and has_had_folder and (not has_node or missing_data.lacks_folder(volume))
+
+
+def lost_volume_text(
+    volume: storage.PersistentVolume, backups: Iterable[GoodBackup], *, has_node: bool
+) -> str:
+    """Returns the claim's annotation DATA_MISSING for a volume that `lacks_data`."""
+    claim = volume.spec.claimRef
+    node = volumes.node_of(volume)
+    if has_node:
+        why = f"{volume.metadata.annotations[FAILURE].partition(': ')[0]} on node {node}"
+        step = "mount its disk or put the folder back"
+    else:
+        why = f"it was on node {node}, which no longer exists"
+        step = f"let node {node} join again"
+    try:
+        copies = [each for each in read_copies(volume).all() if each.node != node]
+    except BadRequest:
+        # The volume's own finding reports the damaged record.
+        copies = []
+    kept = ""
+    if newest := max(copies, key=lambda each: each.time, default=None):
+        target = "" if has_node else f" --to {newest.node}"
+        command = f"orchestra volume restore {claim.name} {newest.name} -n {claim.namespace}{target}"
+        kept = f"restore its copy of {_time_text(newest.time)} on node {newest.node} with `{command}`"
+    taken = max((each.taken for each in backups if each.title == claim.name), default=0)
+    backup_time = _time_text(taken) if taken else ""
+    remedy = missing_data.remedy(claim.namespace, claim.name, [step, kept], backup_time)
+    return f"claim {claim.namespace}/{claim.name} lacks its data: {why}\n{remedy}"
+
+
+def kept_volume_text(claim: storage.PersistentVolumeClaim, kept: storage.PersistentVolume) -> str:
+    """Returns the annotation DATA_MISSING of a claim that does not get the volume which was kept for it."""
+    namespace = claim.metadata.namespace
+    name = claim.metadata.name
+    place = f"its data is in the kept volume {kept.metadata.name} on node {volumes.node_of(kept)}"
+    if claim.spec.volumeName:
+        why = f"{place}, which has appeared after the claim got a new volume"
+        step = "delete the claim, which erases the new volume, and create it again"
+    else:
+        size = kept.spec.capacity["storage"].string
+        why = f"{place}, which {matching.mismatch(claim, kept)}"
+        step = f"create the claim again with the size {size} and the modes {','.join(kept.spec.accessModes)}"
+    remedy = f"{step}. {missing_data.start_empty_advice(namespace, name)}"
+    return f"claim {namespace}/{name} lacks its data: {why}\n{remedy}"
+
+
+def provide_again(volume: storage.PersistentVolume, node: str) -> None:
+    """Makes a node create a volume's folder, unless it exists after all."""
+    volume.metadata.annotations.pop(volumes.PROVIDED, None)
+    volume.metadata.annotations.pop(FAILURE, None)
+    volumes.set_node(volume, node)
+    advance(volume, new_data=True)
+
+
+def folder_remedy(namespace: str, record: FolderRecord, backups: Sequence[GoodBackup]) -> str:
+    title = record.title
+    # A backup has a nested folder only as a part of the outer one.
+    having = [each for each in backups if is_within(title, each.title)]
+    backup = max(having, key=lambda each: each.taken, default=None)
+    steps = missing_data.folder_steps(record)
+    if backup is None:
+        return missing_data.remedy(namespace, title, steps, "")
+    return missing_data.remedy(namespace, title, steps, _time_text(backup.taken), saved_as=backup.title)

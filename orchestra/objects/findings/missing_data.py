@@ -1,0 +1,99 @@
+"""Words what pods wait for when their data is gone or lies elsewhere, and how to get it back."""
+
+import shlex
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple
+
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.volumes.folder_records import FolderRecord
+from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.pb import storage
+
+# The leader keeps this annotation on a claim whose provisioned volume lacks its data: a problem and a remedy,
+# on two lines.
+DATA_MISSING: Final = "orchestra.dev/data-missing"
+# With the claim's uid as its value, this annotation ends that wait. The leader then removes it.
+START_EMPTY: Final = "orchestra.dev/start-empty"
+# Begins the message of a container or a pod that waits.
+WAITS: Final = "waiting for data, because "
+# `FolderRecord.missing` for a node that was deleted. The leader sets it.
+NODE_IS_GONE: Final = "is gone with that node"
+
+
+class GoodBackup(NamedTuple):
+    """The last good backup of a claim or a folder."""
+
+    # The claim's name, or a path such as `./data`.
+    title: str
+    # In seconds since the epoch.
+    taken: int
+
+
+# Returns the last good backups of a namespace's data.
+GoodBackups = Callable[[str], Awaitable[Sequence[GoodBackup]]]
+
+
+def lacks_folder(volume: storage.PersistentVolume) -> bool:
+    """Whether the node of a provisioned volume has reported that its folder is gone."""
+    # Earlier agents give other advice.
+    return FOLDER_IS_MISSING.partition(",")[0] in volume.metadata.annotations.get(FAILURE, "")
+
+
+def of_claim(claim: storage.PersistentVolumeClaim) -> Finding | None:
+    """Returns the finding of a claim that waits for the data of a provisioned volume."""
+    problem, _, remedy = claim.metadata.annotations.get(DATA_MISSING, "").partition("\n")
+    name = f"data/{claim.metadata.namespace}/{claim.metadata.name}"
+    return Finding(problem, remedy, is_fatal=False, id=name, is_outage=True) if problem else None
+
+
+def of_folder(namespace: str, record: FolderRecord) -> Finding:
+    """Returns the finding of a record whose data is `missing`."""
+    place = f"{record.path} on node {record.node} {record.missing}"
+    if record.former_node:
+        place += f", and the data was last in {record.former_path} on node {record.former_node}"
+    if record.claim:
+        problem = f"claim {namespace}/{record.claim} lacks its data: {place}"
+    else:
+        problem = f"the path {record.title or record.path} in namespace {namespace} lacks its data: {place}"
+    advice = record.remedy or remedy(namespace, record.claim or record.path, folder_steps(record), "")
+    return Finding(problem, advice, is_fatal=False, id=f"data/{namespace}/{record.key}", is_outage=True)
+
+
+def waiting_message(finding: Finding) -> str:
+    return f"{WAITS}{finding}"
+
+
+def folder_steps(record: FolderRecord) -> list[str]:
+    """Returns the steps that help if a folder's files still exist somewhere."""
+    if record.missing == NODE_IS_GONE:
+        step = f"let node {record.node} join again"
+    elif not record.former_node:
+        step = "mount its disk or put the files back"
+    elif record.former_node == record.node:
+        step = f"move the files from {record.former_path}"
+    else:
+        step = f"let node {record.former_node} run the pod again or copy the files from there"
+    return [step, f"move its kept copy {record.set_aside} back" if record.set_aside else ""]
+
+
+def remedy(namespace: str, name: str, steps: Sequence[str], backup_time: str, *, saved_as: str = "") -> str:
+    """Joins the ways to get data back. Starting without it comes last.
+
+    backup_time: when the last good backup was taken, or "" if the cluster knows of none.
+    saved_as: the data's name in that backup, if it differs.
+    """
+    restore = restore_command(namespace, saved_as or name)
+    text = ", or ".join(filter(None, steps))
+    if backup_time:
+        text += f", or restore its last good backup, of {backup_time}, with {restore}"
+    else:
+        text += f". The cluster knows of no backup of it: if there is one, use {restore}"
+    return f"{text}. {start_empty_advice(namespace, name)}"
+
+
+def restore_command(namespace: str, name: str) -> str:
+    return f"`orchestra backup restore {shlex.quote(name)} -n {namespace}`"
+
+
+def start_empty_advice(namespace: str, name: str) -> str:
+    return f"To go on without the data, run `orchestra volume start-empty {shlex.quote(name)} -n {namespace}`"
