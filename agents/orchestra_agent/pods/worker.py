@@ -527,7 +527,8 @@ class PodWorker(MessageActor[Message]):
         await self._context.keep_logs(self._pod, self.pod_report().status)
         metadata = self._pod.metadata
         returns = self._is_shutdown and not metadata.HasField("deletionTimestamp")
-        keeps_files = returns and DOCKER_OPTIONS in metadata.annotations
+        has_empty_dir = any(each.volumeSource.HasField("emptyDir") for each in self._pod.spec.volumes)
+        keeps_files = returns and (has_empty_dir or DOCKER_OPTIONS in metadata.annotations)
         async with self._runner.linking_log:
             await asyncio.to_thread(
                 self.directory.remove_until_next_start if keeps_files else self.directory.remove

@@ -18,9 +18,10 @@ from orchestra.compose.model.deploy import UpdateConfig
 from orchestra.compose.units import duration_seconds
 from orchestra.objects import intstr
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import kind_of
+from orchestra.objects.kinds import JOB, PERSISTENT_VOLUME_CLAIM, kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
+from orchestra.objects.volumes import LOCAL_CLASS, storage_class_name_of
 from orchestra.objects.workloads.jobs import REPLACE_INTERRUPTED
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS, format_replica_claims
 from orchestra.pb import apps, batch, core
@@ -65,7 +66,7 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     template.metadata.labels.update(context.labels(group.label))
     _set_start_order(context, group, kind, earlier)
     if group.is_stateful and kind != "DaemonSet":
-        _set_fencing(group, kind)
+        _set_fencing(context, group)
     job_spec = _job_spec(group) if kind == "Job" else batch.JobSpec()
     # With `depends_on.restart`, a change of the dependency replaces this pod too.
     followed = [earlier[name].config_hash for _, name, entry in group.dependencies if entry.get("restart")]
@@ -82,7 +83,8 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     context.add_user_labels(metadata, deploy.get("labels", {}), group.leader.path("deploy", "labels"))
     workload: batch.Job | apps.Deployment | apps.StatefulSet | apps.DaemonSet
     if kind == "Job":
-        metadata.annotations[REPLACE_INTERRUPTED] = "true"
+        if not _runs_once(group):
+            metadata.annotations[REPLACE_INTERRUPTED] = "true"
         workload = batch.Job(metadata=metadata, spec=job_spec)
         # Applying the project then also starts a service that `orchestra compose stop` has suspended.
         workload.spec.suspend = False
@@ -187,12 +189,31 @@ def _set_start_order(context: Context, group: Group, kind: str, earlier: Mapping
         group.template.spec.schedulingGates.add(name=start_order.START_ORDER_GATE)
 
 
-def _set_fencing(group: Group, kind: str) -> None:
+def _set_fencing(context: Context, group: Group) -> None:
     """Pins a stateful pod that cannot move. The controllers fence the others, by their claims' classes."""
-    annotations = group.template.metadata.annotations
-    if group.is_pinned or (kind == "Job" and group.local_claims):
+    if group.is_pinned or _keeps_pin(context, group):
         # It cannot run elsewhere, so it need not stop while its node reaches no master.
-        annotations.setdefault(AT_MOST_ONE, PINNED)
+        group.template.metadata.annotations.setdefault(AT_MOST_ONE, PINNED)
+
+
+def _keeps_pin(context: Context, group: Group) -> bool:
+    """Whether a stored Job is pinned, as all were up to 0.7.0, and a new pod would only lose its files."""
+    stored = context.existing(JOB, group.name)
+    claims = filter(None, (context.existing(PERSISTENT_VOLUME_CLAIM, name) for name in group.local_claims))
+    return (
+        stored is not None
+        and stored.spec.template.metadata.annotations.get(AT_MOST_ONE) == PINNED
+        and any(storage_class_name_of(claim) == LOCAL_CLASS for claim in claims)
+    )
+
+
+def _runs_once(group: Group) -> bool:
+    """Whether the file explicitly forbids the restart of one of the pod's containers."""
+    return any(
+        member.restart is Restart.NEVER
+        and ("restart" in member.service or "restart_policy" in member.service.get("deploy", {}))
+        for member in group.members
+    )
 
 
 def _job_spec(group: Group) -> batch.JobSpec:

@@ -271,6 +271,13 @@ sections:
         With `"true"`, a pod that is deleted, evicted or ended by a reboot is replaced, and counts neither as
         a success nor as a failure.
       see: how-to/workloads.md#when-work-can-run-twice
+    orchestra.dev/resumes-after-reboot:
+      where: Pod
+      by: the Job controller
+      means: >-
+        With `"true"`, the containers that a reboot has ended start again with their files, whatever their
+        restart policy.
+      see: reference/compose.md#workloads
     orchestra.dev/auto-remove:
       where: Pod
       by: you, and `orchestra compose run --rm`

@@ -140,6 +140,7 @@ class PodMachine:
         pod = self.state
         pod.replaces_sandbox = False
         held = [each for each in pod.app_containers if each.is_held and each.phase is not Phase.DONE]
+        resumed = [each for each in pod.app_containers if pod.plan.resumes and each.phase is not Phase.DONE]
         for container in pod.containers:
             if container.is_active:
                 container.last_termination = container.termination or container.last_termination
@@ -151,7 +152,7 @@ class PodMachine:
                 )
                 container.clear_run_state()
             container.phase = Phase.DONE
-        if any(
+        if not resumed and any(
             container.run and container.plan.restart_policy == "Never" for container in pod.init_containers
         ):
             # Init containers have to run again in a new sandbox, but this restart policy forbids that.
@@ -164,7 +165,7 @@ class PodMachine:
             to_restart = [
                 container
                 for container in pod.app_containers
-                if container in held
+                if container in (*held, *resumed)
                 or container.plan.restarts_after(
                     KILLED_CODE if container.termination is None else container.termination.code
                 )

@@ -13,6 +13,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.resources import has_claims
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
+from orchestra.objects.workloads.jobs import RESUMES
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 
@@ -110,6 +111,8 @@ class PodPlan:
     deadline_ns: int = 0
     # Whether the pod has ResourceClaims (dynamic resource allocation).
     has_resource_claims: bool = False
+    # Whether containers that a reboot has ended start again, whatever their restart policy.
+    resumes: bool = False
     # The crash-loop back-off: copies of the three fields of BackoffPlan.
     backoff_initial_ns: int = 10 * NS_PER_SECOND
     backoff_max_ns: int = 300 * NS_PER_SECOND
@@ -230,6 +233,7 @@ def plan_of(pod: core.Pod, backoff: BackoffPlan) -> PodPlan:
         grace_ns=spec.terminationGracePeriodSeconds * NS_PER_SECOND if has_grace else 30 * NS_PER_SECOND,
         deadline_ns=spec.activeDeadlineSeconds * NS_PER_SECOND,
         has_resource_claims=has_claims(pod),
+        resumes=pod.metadata.annotations.get(RESUMES) == "true",
         backoff_initial_ns=backoff.initial_ns,
         backoff_max_ns=backoff.max_ns,
         backoff_reset_ns=backoff.reset_ns,

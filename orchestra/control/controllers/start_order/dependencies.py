@@ -100,7 +100,8 @@ def _job_obstacle(job: batch.Job, pods: Sequence[core.Pod], condition: str) -> O
         return None
     failed = jobs.true_condition(job.status, jobs.FAILED)
     if failed is not None:
-        if condition == STARTED and any(map(_has_started, pods)):
+        # A drain removes the pod of a service that runs only once.
+        if condition == STARTED and (not pods or any(map(_has_started, pods))):
             return None
         return Obstacle(f"it has failed ({failed.message or failed.reason})", is_failure=True)
     active = [pod for pod in pods if not is_finished(pod)]

@@ -1,5 +1,6 @@
 """The workloads, containers and pods of a converted Compose project."""
 
+import copy
 import json
 
 import pytest
@@ -9,6 +10,8 @@ from orchestra.compose.loading import MemoryReader, load_project
 from orchestra.objects.codec import to_json
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.objects.workloads import jobs
+from orchestra.pb import batch, storage
 from orchestra_agent.pod_model.spec.environment import command_of, expand
 from tests.unit.compose.conversion.converting import node, run, service
 
@@ -58,6 +61,33 @@ def test_a_pod_that_writes_data_waits_for_its_predecessor(restart: str) -> None:
     assert template.metadata.annotations[start_order.EXCLUSIVE] == "true"
     assert template.metadata.annotations[AT_MOST_ONE] == "pinned"
     assert "the old container is stopped first" in result.notes("warning")
+
+
+@pytest.mark.parametrize(
+    ("keys", "runs_once"),
+    [
+        ("", False),
+        ("restart: on-failure", False),
+        ("restart: 'no'", True),
+        ("deploy: {restart_policy: {condition: none}}", True),
+    ],
+)
+def test_only_an_explicit_no_keeps_an_interrupted_service_from_starting_again(keys, runs_once) -> None:
+    assert jobs.runs_once(run(service(keys)).workload("app")) == runs_once
+
+
+@pytest.mark.parametrize(("class_name", "is_pinned"), [("local", True), ("replicated", False)])
+def test_a_service_without_restart_is_fenced_by_the_class_of_its_volume(class_name, is_pinned) -> None:
+    text = "{services: {app: {image: db, volumes: ['data:/data']}}, volumes: {data: {}}}"
+    first = run(text)
+    assert AT_MOST_ONE not in first.template("app").metadata.annotations
+    stored = copy.deepcopy(first.stored)
+    for obj in stored:
+        if isinstance(obj, batch.Job):
+            obj.spec.template.metadata.annotations[AT_MOST_ONE] = "pinned"
+        elif isinstance(obj, storage.PersistentVolumeClaim):
+            obj.spec.storageClassName = class_name
+    assert (AT_MOST_ONE in run(text, after=stored).template("app").metadata.annotations) == is_pinned
 
 
 def test_limited_restarts_happen_within_one_pod() -> None:

@@ -12,6 +12,7 @@ from orchestra.control.controllers.plans.job_tracking import add_tracking_finali
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import LEASE_LOST, is_fenced
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.network import POD_NETWORK_LOST
 from orchestra.objects.pods.readiness import UNSEEN_EXIT_REASONS
 from orchestra.objects.workloads import jobs
@@ -32,6 +33,8 @@ _RETRY_DELETED_SECONDS = 1
 _RETRY_SECONDS_MAX = 360
 # A container's finish time that is further in the future than this is ignored.
 _CLOCK_ERROR_SECONDS = 5
+# A container that fails this soon after it has resumed counts as ended by the reboot.
+_RESUME_SECONDS = 120
 
 
 class PodVerdict(Enum):
@@ -89,13 +92,17 @@ def blocks_replacement(job: batch.Job, pod: core.Pod) -> bool:
     return job.spec.podReplacementPolicy == "Failed" or is_fenced(pod)
 
 
+def _replaces_interrupted(job: batch.Job) -> bool:
+    return job.metadata.annotations.get(jobs.REPLACE_INTERRUPTED) == "true"
+
+
 def ending_of(job: batch.Job, pod: core.Pod) -> PodEnding | None:
     """Returns how the pod has ended, or None if it has not ended as far as the Job is concerned."""
     if not has_ended(pod) and (not is_deleting(pod) or blocks_replacement(job, pod)):
         return None
     if is_deleting(pod) and STOPPED in pod.metadata.annotations:
         return PodEnding(pod, PodVerdict.STOPPED)
-    if job.metadata.annotations.get(jobs.REPLACE_INTERRUPTED) == "true":
+    if _replaces_interrupted(job):
         if is_deleting(pod) or _has_lost_container(pod):
             return PodEnding(pod, PodVerdict.STOPPED)
         if pod.status.reason in _NODE_PROBLEMS:
@@ -123,7 +130,17 @@ def _container_statuses(pod: core.Pod) -> tuple[core.ContainerStatus, ...]:
 
 def _has_lost_container(pod: core.Pod) -> bool:
     """Whether a container was ended by a reboot of its node, or by the death of the node's runtime."""
-    return any(status.state.terminated.reason in UNSEEN_EXIT_REASONS for status in _container_statuses(pod))
+    return any(
+        status.state.terminated.reason in UNSEEN_EXIT_REASONS or _has_failed_to_resume(status)
+        for status in _container_statuses(pod)
+    )
+
+
+def _has_failed_to_resume(status: core.ContainerStatus) -> bool:
+    """The container may have started before its dependencies, for which a new pod waits."""
+    ended = status.state.terminated
+    is_early = ended.finishedAt.seconds - ended.startedAt.seconds < _RESUME_SECONDS
+    return bool(ended.exitCode) and is_early and status.lastState.terminated.reason in UNSEEN_EXIT_REASONS
 
 
 def _describe_match(rule: batch.PodFailurePolicyRule, pod: core.Pod) -> str:
@@ -181,6 +198,8 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     pod = pod_from_template(job)
     metadata = pod.metadata
     add_tracking_finalizer(pod)
+    if _replaces_interrupted(job) and DOCKER_OPTIONS in metadata.annotations:
+        metadata.annotations[jobs.RESUMES] = "true"
     if index is None:
         return pod
     prefix_length_max = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")

@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND as NS
+from orchestra.objects.workloads.jobs import RESUMES
 from orchestra.pb import core
 from orchestra_agent.node.operations import Operations
 from orchestra_agent.pod_model.lifecycle import checkpoint
@@ -313,6 +314,13 @@ def test_restart_policy_decides_after_a_reboot(policy: str, events: list[Event],
     machine = rebooted(pod(policy), *events)
     assert phase_of(machine.state) == phase
     assert machine.state.stage is (Stage.OPENING if phase == "Running" else Stage.CLOSED)
+
+
+@pytest.mark.parametrize(("events", "phase"), [([], "Running"), ([ended(1)], "Failed")])
+def test_a_pod_that_resumes_starts_only_its_interrupted_containers(events: list[Event], phase: str) -> None:
+    found = pod("Never")
+    found.metadata.annotations[RESUMES] = "true"
+    assert phase_of(rebooted(found, OPENED, STARTED, *events).state) == phase
 
 
 def test_a_deleted_pod_is_ready_until_its_probe_fails_or_a_container_exits() -> None:

@@ -113,7 +113,9 @@ def plan_copy(observed: VolumeObserved) -> CopyStep:
         return _report_problem(copies, failures.message)
     if any(chore.node == node for chore in copies.chores):
         return Wait()
-    if observed.replicated_ns is not None and copies.replica and copies.replica.node == node:
+    # Only a copy clears a problem, such as that the replica's node was away.
+    is_placed = copies.replica and copies.replica.node == node and not copies.problem
+    if observed.replicated_ns is not None and is_placed:
         pause_ns = observed.parameter_ns(record.COPY_SECONDS)
         if replica_state(observed) == OWED and not _is_stopping(observed):
             pause_ns = min(pause_ns, _FINAL_COPY_INTERVAL_NS) if _pods_on_node(observed) else 0

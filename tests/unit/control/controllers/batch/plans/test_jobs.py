@@ -75,6 +75,18 @@ def test_an_interrupted_pod_is_replaced_if_the_job_asks_for_it(cause: str, phase
     assert step.discard == ([pod] if cause == "reboot" else [])
 
 
+@pytest.mark.parametrize(("seconds", "is_replaced"), [(5, True), (500, False)])
+def test_a_container_that_fails_right_after_a_reboot_gets_a_new_pod(seconds: int, is_replaced: bool) -> None:
+    job = stored(JOB, backoffLimit=0)
+    job.metadata.annotations[jobs.REPLACE_INTERRUPTED] = "true"
+    [pod] = pods_of(job, "Failed")
+    status = pod.status.containerStatuses.add()
+    status.lastState.terminated.reason = "Unknown"
+    status.state.terminated.exitCode = 1
+    status.state.terminated.finishedAt.seconds = seconds
+    assert bool(plan(job, [pod], FailureStreak(), NOW).create) == is_replaced
+
+
 def test_pods_are_counted_once_although_steps_are_cut_short() -> None:
     job = stored(JOB, completions=PODS_PER_RECONCILE_MAX + 1)
     pods = pods_of(job, "Failed", *["Succeeded"] * (PODS_PER_RECONCILE_MAX + 1))
