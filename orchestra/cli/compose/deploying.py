@@ -1,6 +1,6 @@
 """Converts a Compose project for a cluster, and applies the result.
 
-`prepare` provides the images and changes no object. `Update.apply` then changes the objects.
+`prepare` provides the images and the data of new claims, and changes no service. `Update.apply` does that.
 """
 
 import asyncio
@@ -18,10 +18,12 @@ from orchestra.cli.compose.control.updates import StartPolicy, Steps, plan_steps
 from orchestra.cli.compose.control.watching import send
 from orchestra.cli.compose.data import noticing
 from orchestra.cli.compose.data.foreign_claims import read_foreign_claims
+from orchestra.cli.compose.data.new_volumes import NewVolumes
 from orchestra.cli.compose.facts import read_existing, read_target
 from orchestra.cli.compose.images import ImagePolicy, provide_images
 from orchestra.cli.compose.projects import DeployedProject, Workload, namespace_for, services_of
 from orchestra.cli.compose.startup import dependencies_of
+from orchestra.cli.compose.workloads import apply_object
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.session import Session
 from orchestra.compose import anonymous_volumes
@@ -52,8 +54,6 @@ from orchestra.pb import core
 if TYPE_CHECKING:
     from orchestra.client import Client
 
-# The dashboard uses the same name, so that each can update what the other has deployed.
-FIELD_MANAGER: Final = COMPOSE_FIELD_MANAGER
 # The age at which the stored objects are read again. A build may take minutes, in which a Job may finish.
 _STALE_SECONDS: Final = 1.0
 _CONCURRENT_WRITES_MAX: Final = 16
@@ -75,6 +75,7 @@ class UpdateOptions(NamedTuple):
     recreated: Collection[str] = ()
     # As in `Target`.
     reuses_data: bool = False
+    starts_empty: bool = False
     # Whether those services also get empty anonymous volumes.
     renews_volumes: bool = False
     # These two are described in `StartPolicy`.
@@ -257,7 +258,7 @@ class Update:
             after = await self.deployed.client.server_apply(
                 obj,
                 force=True,
-                field_manager=FIELD_MANAGER,
+                field_manager=COMPOSE_FIELD_MANAGER,
                 dry_run=True,
                 planned=() if obj in new_namespaces else new_namespaces,
             )
@@ -280,11 +281,6 @@ def independent_batches(objects: Sequence[ApiObject]) -> Iterator[list[ApiObject
         yield batch
 
 
-async def apply_object(client: "Client", obj: ApiObject) -> ApiObject:
-    """Creates or updates one of a project's objects. The files win over changes that were made by hand."""
-    return await client.server_apply(obj, force=True, field_manager=FIELD_MANAGER)
-
-
 async def read_facts(deployed: DeployedProject, project: Project, options: UpdateOptions) -> Target:
     """Returns the target of an update, without the facts about images. Raises: ApiError."""
     target = await read_target(deployed)
@@ -293,6 +289,7 @@ async def read_facts(deployed: DeployedProject, project: Project, options: Updat
         target,
         foreign_claims=await read_foreign_claims(deployed, project, target),
         reuses_data=options.reuses_data,
+        starts_empty=options.starts_empty,
         references=imported.references,
         imported_volumes=imported.volumes,
     )
@@ -343,11 +340,14 @@ async def prepare(
     _raise_errors(notes)
     session.warn_all(map(str, notes))
     update = Update(deployed, target, conversion, affected if services else (), options, read_at, renewed)
-    if options.from_docker is None:
-        await noticing.report_volumes(session, project, target, update.objects)
     plan = update.plan(target.existing or ())
     if conflicts := update.conflicts():
         raise Reported([*(f"error: {each}" for each in conflicts), "Nothing was changed."])
+    if options.from_docker is None:
+        new_volumes = NewVolumes(deployed, project, target, conversion)
+        await new_volumes.check()
+        if not images.is_dry_run:
+            await new_volumes.provide(progress)
     if plan.orphans and not options.remove_orphans:
         session.warn(
             f"warning: the project has services that the files do not define: {', '.join(plan.orphans)}. "

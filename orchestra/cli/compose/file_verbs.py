@@ -11,7 +11,13 @@ from typing import TYPE_CHECKING, Final
 from orchestra.base.errors import UsageError
 from orchestra.cli.compose.deploying import Change, Update, UpdateOptions, prepare
 from orchestra.cli.compose.images import ImagePolicy
-from orchestra.cli.compose.lifecycle import describe_kept, plan_removal, remove
+from orchestra.cli.compose.lifecycle import (
+    describe_kept,
+    describe_spared,
+    plan_removal,
+    remove,
+    spared_services,
+)
 from orchestra.cli.compose.projects import DeployedProject, namespace_for, progress_of, reported, warn_of
 from orchestra.cli.compose.startup import Expectations
 from orchestra.cli.compose.up import apply_with_progress, print_addresses, wait_until_started
@@ -146,7 +152,8 @@ async def delete_project(session: Session, given: ComposeFileGiven, grace_second
     project = read_given_project(session, given)
     changes = ChangePrinter(session)
     deployed = DeployedProject(session.client, project.name, namespace_for(session, project.name))
-    plan = await plan_removal(deployed, (), volumes=False)
+    spared = await spared_services(deployed, project, (), removes_orphans=False)
+    plan = await plan_removal(deployed, (), volumes=False, spared=spared)
 
     def report(obj: ApiObject) -> None:
         if session.options.output:
@@ -161,6 +168,8 @@ async def delete_project(session: Session, given: ComposeFileGiven, grace_second
     changes.finish()
     if not plan.stages:
         session.print_line("No resources found")
+    if spared:
+        session.warn(describe_spared(spared))
     if plan.kept_claims:
         session.warn(describe_kept(deployed, plan, volumes=False))
     return 0

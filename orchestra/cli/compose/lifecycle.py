@@ -1,6 +1,6 @@
 """Implements `orchestra compose down`, which removes the deployed services."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Literal
 
@@ -30,26 +30,60 @@ async def run_down(session: Session) -> int:
     options = session.options
     deployed, project = await find_project(session, session.arguments)
     progress = progress_of(session)
+    spared = await spared_services(
+        deployed, project, session.arguments, removes_orphans=options.remove_orphans
+    )
+    # Empty means all.
+    removed = session.arguments or list(project.model["services"] if project and spared else ())
     images = {}
     if options.rmi:
         from orchestra.cli.compose.control.image_removal import find_images, remove_images
 
-        images = await find_images(deployed, project, session.arguments, only_unnamed=options.rmi == "local")
+        images = await find_images(deployed, project, removed, only_unnamed=options.rmi == "local")
     volumes: Volumes = "all" if options.volumes else "none"
     plan = await take_down(
-        session, deployed, project, session.arguments, progress, volumes=volumes, is_dry_run=options.dry_run
+        session,
+        deployed,
+        project,
+        session.arguments,
+        progress,
+        volumes=volumes,
+        spared=spared,
+        is_dry_run=options.dry_run,
     )
     if options.volumes and not options.dry_run:
-        await _release_bind_mounts(deployed, session.arguments)
+        await _release_bind_mounts(deployed, removed)
     if not plan.stages:
         progress.say(
             f"The project {deployed.name} has nothing to remove in the namespace {deployed.namespace}"
         )
+    if spared:
+        progress.say(describe_spared(spared))
     if plan.kept_claims and not session.arguments:
         progress.say(describe_kept(deployed, plan, volumes=options.volumes))
     if images:
         await remove_images(session, images, progress, is_dry_run=options.dry_run)
     return 0
+
+
+async def spared_services(
+    deployed: DeployedProject, project: Project | None, named: Sequence[str], *, removes_orphans: bool
+) -> list[str]:
+    """Returns the deployed services that `down` without names leaves: orphans, and inactive ones."""
+    if project is None or named:
+        return []
+    pods = [services_of(each) for each in await deployed.workloads()]
+    pods += [[each.service] for each in await deployed.containers() if each.is_one_off]
+    # Services that share a pod are removed together.
+    unused = {name for each in pods if project.model["services"].keys().isdisjoint(each) for name in each}
+    return sorted(unused.intersection(project.disabled_services) if removes_orphans else unused)
+
+
+def describe_spared(services: Sequence[str]) -> str:
+    return (
+        f"Kept the services that are orphans or in inactive profiles: {', '.join(services)}. "
+        "`orchestra compose --profile '*' down --remove-orphans` removes them"
+    )
 
 
 async def _release_bind_mounts(deployed: DeployedProject, services: Sequence[str]) -> None:
@@ -71,13 +105,19 @@ async def take_down(
     progress: ProgressPrinter,
     *,
     volumes: Volumes = "none",
+    spared: Collection[str] = (),
     keeps_one_offs: bool = False,
     is_dry_run: bool = False,
 ) -> DownPlan:
     """Removes these services or all, and prints the progress. Raises: OrchestraError."""
     grace_seconds = grace_seconds_of(session)
     plan = await plan_removal(
-        deployed, services, volumes=volumes != "none", project=project, keeps_one_offs=keeps_one_offs
+        deployed,
+        services,
+        volumes=volumes != "none",
+        project=project,
+        spared=spared,
+        keeps_one_offs=keeps_one_offs,
     )
     if volumes == "anonymous":
         stages = [
@@ -109,6 +149,7 @@ async def plan_removal(
     *,
     volumes: bool,
     project: Project | None = None,
+    spared: Collection[str] = (),
     keeps_one_offs: bool = False,
 ) -> DownPlan:
     """Returns the plan of `plan_down`, after a first stage with the pods that no workload owns."""
@@ -120,18 +161,26 @@ async def plan_removal(
         if isinstance(obj, core.Pod) and obj.metadata.labels.get(PROJECT_LABEL) == label
     ]
     labels = set(map(label_value, services))
+    spared_labels = set(map(label_value, spared))
+    pods = [pod for pod in pods if pod.metadata.labels.get(SERVICE_LABEL) not in spared_labels]
     ownerless = [
         pod
         for pod in filter(is_predecessor, pods)
         if not services or pod.metadata.labels.get(SERVICE_LABEL) in labels
     ]
     if not keeps_one_offs:
-        one_offs = (each for each in list_containers(pods) if each.is_one_off)
+        one_offs = (each for each in list_containers(pods) if each.is_one_off and each.service not in spared)
         ownerless += [each.pod for each in one_offs if not services or each.service in services]
     uids = {pod.metadata.uid for pod in ownerless}
     existing = [obj for obj in existing if obj.metadata.uid not in uids]
     plan = plan_down(
-        deployed.name, deployed.namespace, existing, services=services, volumes=volumes, project=project
+        deployed.name,
+        deployed.namespace,
+        existing,
+        services=services,
+        volumes=volumes,
+        project=project,
+        spared=spared_labels,
     )
     return replace(plan, stages=[ownerless, *plan.stages]) if ownerless else plan
 

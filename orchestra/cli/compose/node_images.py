@@ -9,18 +9,17 @@ along with all other objects that the files do not define.
 """
 
 import asyncio
-import json
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 from orchestra.base.errors import BadRequest, Forbidden, NotFound, OrchestraError, Unavailable
+from orchestra.cli.compose.data import records
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import PROJECT_LABEL, Target, label_value
-from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, hashed_name
 from orchestra.control.home.nodes import away_nodes
 from orchestra.images.oci.references import parse_reference
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
@@ -32,7 +31,6 @@ from orchestra.pb import images_v1_pb2 as pb
 # The names of the two records begin like this.
 _PULLED: Final = "pulled-images"
 _COPIED: Final = "copied-images"
-_RECORD_KEY: Final = "digests.json"
 # The most nodes on which one image is looked for or pulled. Other nodes pull it when a pod needs it.
 _NODES_MAX: Final = 16
 _PROGRESS_INTERVAL_SECONDS: Final = 1.0
@@ -167,39 +165,23 @@ class NodeImages:
 
     def recorded_digests(self) -> dict[str, str]:
         """Returns the digests that `compose pull` has recorded, by the image's name in the file."""
-        return self._read_record(_PULLED)
+        return records.read(self._deployed, self._existing, _PULLED)
 
     async def record_digests(self, digests: Mapping[str, str]) -> None:
         """Records digests for the next `up`. A project that is not deployed needs none. Raises: ApiError."""
         if digests and any(self._is_own(obj.metadata) for obj in self._existing):
-            await self._write_record(_PULLED, {**self.recorded_digests(), **digests}, {})
+            await records.write(
+                self._deployed, _PULLED, {**self.recorded_digests(), **digests}, is_permanent=False
+            )
 
     def copies(self) -> dict[str, str]:
         """Returns the references of the images that were copied from Docker, by their names in the file."""
-        return self._read_record(_COPIED)
+        return records.read(self._deployed, self._existing, _COPIED)
 
     async def record_copies(self, references: Mapping[str, str]) -> None:
         """Replaces the result of `copies`. Unlike the digests, it outlasts `up` and `down`."""
         if references != self.copies():
-            await self._write_record(_COPIED, references, {DATA_LABEL: PERMANENT})
-
-    def _read_record(self, stem: str) -> dict[str, str]:
-        for obj in self._existing:
-            if isinstance(obj, core.ConfigMap) and obj.metadata.name == hashed_name(
-                stem, self._deployed.name
-            ):
-                try:
-                    return {str(name): str(each) for name, each in json.loads(obj.data[_RECORD_KEY]).items()}
-                except (ValueError, AttributeError):
-                    return {}
-        return {}
-
-    async def _write_record(self, stem: str, entries: Mapping[str, str], labels: Mapping[str, str]) -> None:
-        record = core.ConfigMap(data={_RECORD_KEY: json.dumps(entries)})
-        record.metadata.name = hashed_name(stem, self._deployed.name)
-        record.metadata.namespace = self._deployed.namespace
-        record.metadata.labels.update({PROJECT_LABEL: label_value(self._deployed.name), **labels})
-        await self._deployed.client.server_apply(record, force=True)
+            await records.write(self._deployed, _COPIED, references, is_permanent=True)
 
 
 def digest_of(image_id: str) -> str:

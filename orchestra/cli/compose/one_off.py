@@ -9,7 +9,7 @@ from dataclasses import replace
 from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.data.foreign_claims import read_foreign_claims
-from orchestra.cli.compose.deploying import Update, UpdateOptions, apply_object, independent_batches, prepare
+from orchestra.cli.compose.deploying import Update, UpdateOptions, independent_batches, prepare
 from orchestra.cli.compose.exec import variables_of, wants_terminal
 from orchestra.cli.compose.projects import (
     progress_of,
@@ -51,7 +51,11 @@ async def run_run(session: Session) -> int:
         services=[service, *dependencies],
         images=image_policy(session),
         # Without dependencies no workload is applied, so the API server's validation of the pod is enough.
-        options=UpdateOptions(remove_orphans=options.remove_orphans, validates=bool(dependencies)),
+        options=UpdateOptions(
+            remove_orphans=options.remove_orphans,
+            starts_empty=options.start_empty,
+            validates=bool(dependencies),
+        ),
     )
     one_off = await _plan(session, project, update, service, overrides, waits=bool(dependencies))
     if options.remove_orphans:
@@ -161,4 +165,4 @@ async def _apply(
         await apply_with_progress(update, progress)
         remaining = [obj for obj in remaining if obj not in update.objects]
     for batch in independent_batches(remaining):
-        await asyncio.gather(*(apply_object(update.deployed.client, obj) for obj in batch))
+        await asyncio.gather(*(workloads.apply_object(update.deployed.client, obj) for obj in batch))

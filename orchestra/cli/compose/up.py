@@ -9,6 +9,7 @@ from orchestra.aio.signals import on_signals
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import UsageError
 from orchestra.cli.compose.addresses import address_lines
+from orchestra.cli.compose.control.booting import ensure_cluster_for
 from orchestra.cli.compose.control.starting import removing_predecessors
 from orchestra.cli.compose.control.stopping import grace_seconds_of, stop_services, wait_until_created
 from orchestra.cli.compose.deploying import Change, Update, UpdateOptions, prepare
@@ -25,7 +26,6 @@ from orchestra.cli.compose.projects import (
 from orchestra.cli.compose.startup import Expectations
 from orchestra.cli.compose.waiting import wait_for_services
 from orchestra.cli.compose.workloads import is_finished
-from orchestra.cli.local.on_demand import ensure_cluster
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.printing.names import object_name
 from orchestra.cli.session import Session
@@ -76,7 +76,7 @@ async def run_up(session: Session) -> int:
     check_services([*options.attach, *options.no_attach], defined)
     check_services(filter(None, [options.exit_code_from]), services or defined)
     if not options.dry_run:
-        await ensure_cluster(session, out=session.err)
+        await ensure_cluster_for(session, project)
     progress = progress_of(session)
     update = await prepare(
         session,
@@ -89,6 +89,7 @@ async def run_up(session: Session) -> int:
             remove_orphans=options.remove_orphans,
             rerun_completed=True,
             reuses_data=options.reuse_data,
+            starts_empty=options.start_empty,
             recreated=(named or list(defined))
             if options.force_recreate or options.renew_anon_volumes
             else (),

@@ -8,7 +8,7 @@ replicas, a Job is suspended, and a DaemonSet selects no node.
 import asyncio
 import contextlib
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
 from orchestra.cli.compose.control.watching import pods_when
@@ -20,9 +20,13 @@ from orchestra.compose.requests import JOB_LABELS
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import POD, ApiObject, kind_of
 from orchestra.objects.pods import start_order
+from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, STOPPED_CONTAINERS
 from orchestra.objects.workloads import jobs
 from orchestra.pb import apps, batch, core
+
+if TYPE_CHECKING:
+    from orchestra.client import Client
 
 # How long a deletion may take beyond the pods' grace period.
 _DELETION_SECONDS: Final = 60
@@ -103,6 +107,18 @@ def as_new_job(job: batch.Job) -> batch.Job:
         new.spec.template.metadata.labels.pop(label, None)
     drop_ineffective(new)
     return new
+
+
+async def apply_object(client: "Client", obj: ApiObject) -> ApiObject:
+    """Creates or updates one of a project's objects. The files win over changes that were made by hand."""
+    return await client.server_apply(obj, force=True, field_manager=COMPOSE_FIELD_MANAGER)
+
+
+async def create_namespace(client: "Client", objects: Sequence[ApiObject]) -> None:
+    """Applies the Namespace among a project's objects, which only a new project has."""
+    for obj in objects:
+        if isinstance(obj, core.Namespace):
+            await apply_object(client, obj)
 
 
 async def delete(deployed: DeployedProject, objects: Sequence[ApiObject], grace_seconds: int | None) -> None:

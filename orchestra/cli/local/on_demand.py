@@ -15,6 +15,12 @@ from orchestra.hosts.local.records import default_data_dir
 from orchestra.hosts.services.installed import installed_roles
 
 
+def lacks_cluster(session: Session) -> bool:
+    """Whether no cluster is configured or runs here, although this machine could run one."""
+    settings = session.settings
+    return IS_LINUX and not settings.is_server_configured and not accepts_connections(settings.server)
+
+
 async def ensure_cluster(session: Session, *, agents: int = 1, out: TextIO | None = None) -> bool:
     """Starts the default local cluster in the background, if no cluster is configured and none runs here.
 
@@ -24,7 +30,7 @@ async def ensure_cluster(session: Session, *, agents: int = 1, out: TextIO | Non
     Returns whether it has started the cluster. Raises: OrchestraError.
     """
     settings = session.settings
-    if settings.is_server_configured or not IS_LINUX or accepts_connections(settings.server):
+    if not lacks_cluster(session):
         return False
     if roles := installed_roles():
         # A second cluster would take the installed one's ports, and hide the applications that it has.

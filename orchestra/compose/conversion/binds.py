@@ -6,7 +6,7 @@
 | has a stored location (see `locations.py`)  | what it was before, if that is this project's           |
 | is on this machine, which is a node         | a hostPath, and the pod is pinned to this machine       |
 | is relative, and is configuration           | a read-only copy in a ConfigMap or a Secret             |
-| is relative, and is a data folder           | a PersistentVolumeClaim                                 |
+| is relative, and is a data folder           | a PersistentVolumeClaim, which starts with its files    |
 | is absolute                                 | a hostPath, and the pod is pinned to one node           |
 
 A source is *relative* if it is in the project's folder, or was written as a relative path or with `~`.
@@ -45,6 +45,8 @@ _DATA_TARGET: Final = re.compile(r"/(var/(lib|log|opt|spool|cache)|bitnami|confi
 _DATA_NAME: Final = re.compile(
     r"(.*[-_.])?((app|pg)?data|db|database|storage|uploads?|logs?|cache|backups?)", re.I
 )
+# Folders that programs only read, although few Compose files say so.
+_CONFIG_TARGET: Final = re.compile(r"/(etc|usr/share|usr/local/etc|docker-entrypoint[^/]*|run/secrets)(/.*)?")
 _DATA_FILE: Final = re.compile(r".*\.(db|sqlite3?|log|rdb|aof)|acme\.json", re.I)
 _FILE_NAME: Final = re.compile(
     r".*\.(ya?ml|json|toml|ini|conf|cnf|cfg|xml|env|sh|sql|py|js|php|txt|html|pem|crt|key|properties|db"
@@ -355,10 +357,15 @@ class Binds:
         is_data_file = not content.is_folder and (
             not content.files[0].content or _DATA_FILE.fullmatch(base_name)
         )
-        if is_data_file and not mount.read_only and not mount.copy:
-            advice = "to keep what the container writes, mount a folder or a volume"
-            context.warn(
-                mount.path, f"{name} is copied into the cluster, and the copy is read-only: {advice}"
+        is_written = is_data_file or (content.is_folder and not _CONFIG_TARGET.fullmatch(mount.target))
+        if is_written and not mount.read_only and not mount.copy:
+            remedy = f"set `{EXTENSION}: {{copy: false}}`" if content.is_folder else "mount its folder"
+            is_deployed = context.is_deployed_with_copy(mount.member.name, mount.target)
+            report = context.warn if is_deployed else context.error
+            report(
+                mount.path,
+                f"{name} would be a read-only copy, because the service does not run on this machine. If the "
+                f"service only reads it, add `:ro`. To keep what it writes in a claim, {remedy}",
             )
         else:
             suffix = "" if mount.read_only else ", and the copy is read-only"
@@ -375,6 +382,8 @@ class Binds:
         )
         is_pasted = context.target.files is None
         data = recorded_data(context, name, mount.target)
+        if folder in self._mounts and not self._is_empty(folder):
+            context.local_folders[claim] = self._mounts[folder][0].source
         if identity in self._claims.stored:
             suffix = "" if is_pasted else ", and not on this machine"
             context.info(mount.path, f"{name} is in the claim {claim}{suffix}")
@@ -396,14 +405,8 @@ class Binds:
             is_deployed = context.deployed_container(mount.member.name) is not None
             report = context.warn if is_deployed or mount.read_only else context.info
             report(mount.path, message)
-        elif not self._is_empty(name):
-            content = self._content(name)
-            reason = f"{name} {content}" if isinstance(content, CannotCopy) else f"{name} looks like data"
-            context.warn(
-                mount.path,
-                f"{reason}, so it becomes the claim {claim}, which starts empty. To copy the files: "
-                f"`orchestra cp -n {context.namespace} {name}/. POD:{mount.target}`",
-            )
+        elif claim in context.local_folders:
+            self._report_first_copy(mount, name, claim)
         elif all(each.read_only for each in self._mounts[folder]):
             context.warn(mount.path, f"{name} has no files here, so the container finds an empty folder")
         else:
@@ -412,6 +415,16 @@ class Binds:
                 f"{name} becomes the claim {claim}, because the service does not run on this machine",
             )
         return ClaimPath(claim, name.removeprefix(folder).lstrip("/"))
+
+    def _report_first_copy(self, mount: BindMount, name: str, claim: str) -> None:
+        context = self._context
+        content = self._content(name)
+        if context.target.existing is None or context.target.starts_empty:
+            context.warn(mount.path, f"{name} becomes the claim {claim}, which starts empty")
+        elif isinstance(content, CannotCopy) and mount.read_only:
+            context.warn(mount.path, f"{name} {content}, so it is copied into the claim {claim} only once")
+        else:
+            context.info(mount.path, f"{name} is copied into the claim {claim}, where it is from now on")
 
     def _outermost_data_folder(self, name: str) -> str:
         """Returns the folder whose claim holds a source, so that nested mounts see each other's files."""

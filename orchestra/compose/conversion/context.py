@@ -47,6 +47,8 @@ class Context:
         self.notes: dict[Note, None] = {}
         # By kind, namespace and name: each object, and the key that it comes from.
         self.objects: dict[tuple[str, str, str], tuple[ApiObject, KeyPath]] = {}
+        # As in `Conversion`.
+        self.local_folders: dict[str, str] = {}
         # The names of Services, workloads and containers.
         self.service_names = NameAllocator(_SERVICE_NAME_MAX)
         for name in self.services:
@@ -81,23 +83,38 @@ class Context:
 
     def deployed_container(self, service: str) -> tuple[core.Container, str] | None:
         """Returns a service's container in its stored workload, and the name that the file gave its image."""
-        return self._deployed_containers.get(service)
+        deployed = self._deployed_containers.get(service)
+        return None if deployed is None else deployed[1:]
 
-    def is_deployed_with_mount(self, service: str, target: str) -> bool:
-        deployed = self.deployed_container(service)
-        return deployed is not None and any(each.mountPath == target for each in deployed[0].volumeMounts)
+    def deployed_workload(self, service: str) -> ApiObject | None:
+        deployed = self._deployed_containers.get(service)
+        return None if deployed is None else deployed[0]
+
+    def deployed_volume(self, service: str, target: str) -> core.VolumeSource | None:
+        """Returns what a service's stored container mounts at a path."""
+        if service not in self._deployed_containers:
+            return None
+        workload, container, _ = self._deployed_containers[service]
+        mounted = {mount.name for mount in container.volumeMounts if mount.mountPath == target}
+        volumes = (template_of(workload) or core.PodTemplateSpec()).spec.volumes
+        return next((each.volumeSource for each in volumes if each.name in mounted), None)
+
+    def is_deployed_with_copy(self, service: str, target: str) -> bool:
+        source = self.deployed_volume(service, target)
+        return source is not None and (source.HasField("secret") or source.HasField("configMap"))
 
     @cached_property
-    def _deployed_containers(self) -> dict[str, tuple[core.Container, str]]:
-        found: dict[str, tuple[core.Container, str]] = {}
+    def _deployed_containers(self) -> dict[str, tuple[ApiObject, core.Container, str]]:
+        found: dict[str, tuple[ApiObject, core.Container, str]] = {}
         # During an update there may be two workloads. The newer one takes precedence.
         newest_first = sorted(self.own_existing(), key=lambda obj: -obj.metadata.creationTimestamp.seconds)
-        for template in filter(None, map(template_of, newest_first)):
+        for workload in newest_first:
+            template = template_of(workload) or core.PodTemplateSpec()
             origins = containers_of(template)
             for container in (*template.spec.containers, *template.spec.initContainers):
                 origin = origins.get(container.name)
                 if origin is not None:
-                    found.setdefault(origin.service, (container, origin.image))
+                    found.setdefault(origin.service, (workload, container, origin.image))
         return found
 
     def labels(self, service_label: str = "") -> dict[str, str]:

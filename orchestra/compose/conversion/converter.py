@@ -77,7 +77,15 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
         _validate(context)
     objects = sorted((obj for obj, _ in context.objects.values()), key=_apply_order)
     notes = sorted(context.notes, key=lambda note: (note.problem.location, str(note)))
-    return Conversion(project.name, context.namespace, objects, notes, services, project.disabled_services)
+    return Conversion(
+        project.name,
+        context.namespace,
+        objects,
+        notes,
+        services,
+        project.disabled_services,
+        context.local_folders,
+    )
 
 
 def _apply_order(obj: ApiObject) -> int:

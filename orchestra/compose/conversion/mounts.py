@@ -13,6 +13,7 @@ from orchestra.compose.conversion.binds import (
     is_on_every_machine,
 )
 from orchestra.compose.conversion.claims import Claims
+from orchestra.compose.conversion.container.secrets_and_configs import mount_secrets_and_configs
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data.anonymous import (
     AnonymousVolume,
@@ -22,7 +23,7 @@ from orchestra.compose.conversion.data.anonymous import (
 )
 from orchestra.compose.conversion.docker_api.socket_mounts import DEFAULT_PATH, mount_socket, socket_target
 from orchestra.compose.conversion.extension import EXTENSION, copy_setting, volume_extension
-from orchestra.compose.conversion.files import mount_content, mount_secrets_and_configs
+from orchestra.compose.conversion.files import mount_content
 from orchestra.compose.conversion.groups import Group, Member, referenced_service
 from orchestra.compose.conversion.locations import Locations
 from orchestra.compose.conversion.options import add_tmpfs
@@ -60,6 +61,7 @@ class _Mounts:
     ) -> None:
         self._context = context
         self._claims = claims
+        self._locations = locations
         self._members = {member.name: member for group in groups for member in group.members}
         self._groups = {member.name: group for group in groups for member in group.members}
         # By service, and then by the path in the container.
@@ -87,8 +89,8 @@ class _Mounts:
             if member.service.get("use_api_socket"):
                 path = member.path("use_api_socket")
                 mount_socket(self._context, group, member, DEFAULT_PATH, path, read_only=False)
-            mount_secrets_and_configs(self._context, group, member)
             self._pin_to_machine(group, member)
+            mount_secrets_and_configs(self._context, self._locations, group, member)
 
     def _entries_of(self, name: str) -> dict[str, _Entry]:
         if name in self._entries:
@@ -302,7 +304,7 @@ class _Mounts:
             self._mount_claim(group, member, target, entry, name)
             return
         # For a VOLUME that is not mounted, the node gives the container a folder.
-        if not entry.is_from_image or context.is_deployed_with_mount(member.name, target):
+        if not entry.is_from_image or context.deployed_volume(member.name, target) is not None:
             source = core.VolumeSource(emptyDir=core.EmptyDirVolumeSource())
             _mount(group, member, target, source, target, entry)
 

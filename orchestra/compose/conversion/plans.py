@@ -141,6 +141,7 @@ def plan_down(
     services: Collection[str] = (),
     volumes: bool = False,
     project: Project | None = None,
+    spared: Collection[str] = (),
 ) -> DownPlan:
     """Plans the removal of a project, or of some of its services. It needs none of the project's files.
 
@@ -148,6 +149,8 @@ def plan_down(
     pod uses them. If the caller has the files, it passes them as `project`. As in Compose, a named volume is
     then kept if they declare it as external, or do not declare it. The namespace always stays, because
     deleting it would delete whatever else is in it.
+
+    spared: the values of SERVICE_LABEL that stay. So do then the objects that all services share.
     """
     existing = list(existing)
     objects = list(_objects_of(project_name, namespace, existing))
@@ -158,7 +161,10 @@ def plan_down(
 
     def is_selected(obj: ApiObject) -> bool:
         is_own = obj.metadata.labels.get(PROJECT_LABEL) == label_value(project_name)
-        return is_own and (not services or obj.metadata.labels.get(SERVICE_LABEL) in labels)
+        label = obj.metadata.labels.get(SERVICE_LABEL, "")
+        if spared and DATA_LABEL not in obj.metadata.labels and label in ("", *spared):
+            return False
+        return is_own and (not services or label in labels)
 
     workloads = [obj for obj in objects if template_of(obj) is not None and is_selected(obj)]
     released = {name for obj in workloads for name in used_objects(obj)}

@@ -1,7 +1,7 @@
 """The result of converting a Compose project: its objects, and notes for the user."""
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from orchestra.compose.conversion.labels import SERVICE_LABEL
@@ -59,6 +59,8 @@ class Conversion:
     services: Mapping[str, ConvertedService]
     # The services that the files define, but that a profile or a selection leaves out.
     disabled_services: Collection[str] = ()
+    # By the name of a claim that stands for a bind mount, its folder on this machine, if that has files.
+    local_folders: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def has_errors(self) -> bool:

@@ -108,6 +108,8 @@ class Target:
     # The data that the caller is about to copy into new claims: the names of volumes, even of external ones,
     # and the identities of folders.
     imported_volumes: Collection[str] = ()
+    # The user says that new claims start empty, although Docker or a local folder has data for them.
+    starts_empty: bool = False
     # The services that get empty anonymous volumes. The caller has detached their claims in `existing`.
     renewed_services: Collection[str] = ()
     # None if the project has no files, like a text that is pasted into the dashboard.

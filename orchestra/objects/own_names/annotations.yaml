@@ -940,6 +940,11 @@ sections:
       where: annotation of a Pod
       by: "`orchestra compose`"
       means: A JSON object that names the Compose service of each container.
+    orchestra.dev/compose-copy-of:
+      where: annotation of a Secret or a ConfigMap
+      by: "`orchestra compose`"
+      means: The path of the copied `file`, from which `orchestra compose restart` renews the content.
+      see: reference/compose.md#secrets-and-configs
     orchestra.dev/compose-details:
       where: annotation of a Pod
       by: "`orchestra compose`"
@@ -1084,8 +1089,10 @@ sections:
       see: reference/compose.md#volumes
     orchestra.dev/compose-copied-from:
       where: annotation of a PersistentVolumeClaim
-      by: "`orchestra compose migrate`"
-      means: The data comes from Docker. The value tells whether Docker has started the project again since.
+      by: "`orchestra compose migrate` and `up`"
+      means: >-
+        The data comes from a `folder` of the project, or else from Docker. The value then tells whether Docker has
+        started the project again since.
       see: getting-started/from-compose.md#moving-over-from-docker
     orchestra.dev/compose-volume-name:
       where: annotation of a PersistentVolumeClaim

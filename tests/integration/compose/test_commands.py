@@ -228,7 +228,7 @@ async def test_selection_scale_and_orphans(site):
     (after,) = await rows(crowd)
     assert (after["Service"], after["ID"] == before["ID"]) == ("c", False)
     assert "no such service: d" in (await crowd.type("compose logs d", code=1)).err
-    await crowd.type("compose down")
+    await crowd.type("compose --profile more down")
 
 
 async def test_start_keeps_the_order_of_dependencies(site):

@@ -120,9 +120,15 @@ async def test_a_folder_that_docker_has_open_is_refused_unless_it_is_meant_to_be
     assert "Docker" not in (await reader.type("compose up -d")).err
 
     docker.output("compose stop", cwd=folder.path)
-    said = (await folder.type("compose up -d")).err
+    said = (await folder.type("compose up -d", code=1)).err
+    assert "the volume cache would start empty, although Docker has its data" in said
+    assert ("compose migrate" in said, "--start-empty" in said) == (True, True)
+    assert not await site.client.list(PERSISTENT_VOLUME_CLAIM, "twice")
+    said = (await folder.type("compose up -d --start-empty")).err
     assert "twice-db-1 comes back when Docker next starts" in said
-    assert "volumes.cache: starts empty, although Docker has it" in said
+    # The choice lasts.
+    await folder.type("compose down -v")
+    await folder.type("compose up -d")
     assert "has data here already" in (await folder.type("compose migrate", code=1)).err
 
     await folder.type("compose stop")

@@ -61,6 +61,10 @@ def test_a_project_runs_on_two_nodes_from_a_machine_that_is_no_node(lan, tmp_pat
             for address in addresses:
                 until_page(address, 8011, path, text)
 
+    (folder / "data/sub").mkdir(parents=True)
+    (folder / "data/sub/rows").write_text("from the laptop")
+    (folder / "data/link").symlink_to("sub/rows")
+    (folder / "key").write_text("old")
     said = compose("up -d")
     notes = capsys.readouterr().err
     assert f"http://{addresses[0]}:8011" in said
@@ -69,7 +73,11 @@ def test_a_project_runs_on_two_nodes_from_a_machine_that_is_no_node(lan, tmp_pat
     until_every_node_answers("/", "first")
     until_every_node_answers("/api", "api")
     assert until(lambda: compose("exec redis redis-cli set visits 7")) == "OK"
-    assert not (folder / "data").exists()
+    assert compose("exec redis cat /data/link") == "from the laptop"
+    (folder / "data/sub/rows").write_text("copied only once")
+    (folder / "key").write_text("renewed")
+    compose("restart redis")
+    assert compose("exec redis cat /run/secrets/key") == "renewed"
 
     (folder / "conf.d/site.conf").write_text("server { return 200 second; }")
     compose("up -d")
@@ -79,6 +87,7 @@ def test_a_project_runs_on_two_nodes_from_a_machine_that_is_no_node(lan, tmp_pat
     compose("up -d")
     # The claim stands for a bind mount, whose files `down -v` never deletes.
     until(lambda: compose("exec redis redis-cli get visits"), lambda visits: visits == "7")
+    assert compose("exec redis cat /data/link") == "from the laptop"
     until_every_node_answers("/", "second")
 
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control import watching
+from orchestra.cli.compose.control.refreshing import refresh_copies
 from orchestra.cli.compose.control.stopping import grace_seconds_of
 from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, key_of, send
 from orchestra.cli.compose.data.noticing import check_folders
@@ -54,6 +55,7 @@ async def run_start(session: Session) -> int:
             if each and each.metadata.name not in names and not workloads.has_succeeded(each)
         ]
     await check_folders(session, deployed, project, [each.workload for each in selected])
+    await refresh_copies(deployed, project, [each.workload for each in selected])
     async with removing_predecessors(deployed, is_needed=any(workloads.is_finished(w) for w, _ in selected)):
         await start(deployed, snapshot, selected)
         await wait_for_services(
@@ -154,6 +156,7 @@ async def run_restart(session: Session) -> int:
     snapshot = await watching.read_snapshot(deployed)
     selected = _select(deployed, snapshot, services)
     await check_folders(session, deployed, project, [each.workload for each in selected])
+    await refresh_copies(deployed, project, [each.workload for each in selected])
     progress = progress_of(session)
     containers = snapshot.containers(services)
     running = [each for each in containers if each.state in ("running", "paused", "restarting")]

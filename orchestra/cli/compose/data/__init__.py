@@ -1,1 +1,1 @@
-"""Looks after the data that a project has elsewhere: in other projects, and in Docker."""
+"""Looks after the data that a project has elsewhere: in other projects, in Docker and in local folders."""

@@ -8,17 +8,16 @@ command changes only the restart policies, and it removes nothing but a containe
 import asyncio
 import os
 import socket
-import time
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Final
 
-from orchestra.aio.waiting import in_daemon_thread
-from orchestra.base.errors import Forbidden, OrchestraError, Reported, UsageError
+from orchestra.base.errors import OrchestraError, Reported, UsageError
 from orchestra.base.system.portability import IS_LINUX
 from orchestra.cli.compose import workloads
-from orchestra.cli.compose.data import engine, volume_files
+from orchestra.cli.compose.control.booting import ensure_cluster_for
+from orchestra.cli.compose.data import engine, filling, volume_files
 from orchestra.cli.compose.data.conflicts import writes_of
 from orchestra.cli.compose.data.docker_client import DockerClient, DockerError
 from orchestra.cli.compose.data.imported_images import by_image_name, check_same_images, import_images
@@ -32,12 +31,12 @@ from orchestra.cli.compose.data.migration_plan import (
     way_back,
 )
 from orchestra.cli.compose.data.model import COPIED_FROM, DockerContainer
+from orchestra.cli.compose.data.new_volumes import settle
 from orchestra.cli.compose.data.noticing import check_folders
 from orchestra.cli.compose.deploying import (
     FromDocker,
     Update,
     UpdateOptions,
-    apply_object,
     prepare,
     read_facts,
 )
@@ -46,23 +45,17 @@ from orchestra.cli.compose.node_images import NodeImages
 from orchestra.cli.compose.projects import DeployedProject, Workload, namespace_for, progress_of, read_project
 from orchestra.cli.compose.startup import Expectations
 from orchestra.cli.compose.up import apply_with_progress, print_addresses, wait_until_started
-from orchestra.cli.local.on_demand import ensure_cluster
-from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.client.waiting.claim_filling import annotate, fill, provision
+from orchestra.client.waiting.claim_filling import annotate
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.compose.conversion import Conversion, Level, Target, convert
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.labels import digest
-from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.pb import core, storage
 
 # The longest silence of the engine. It sends nothing while it prepares a large image, or stops a database.
 _SILENCE_SECONDS: Final = 3600.0
 _FIRST_ANSWER_SECONDS: Final = 30.0
-_PROGRESS_SECONDS: Final = 1.0
 
 
 async def run_migrate(session: Session) -> int:
@@ -90,7 +83,7 @@ class _Migration:
         state = await self._read_docker()
         await check_same_images(self._docker, project, state.containers)
         if not session.options.dry_run:
-            await ensure_cluster(session, out=session.err)
+            await ensure_cluster_for(session, project)
         deployed = DeployedProject(session.client, project.name, namespace_for(session, project.name))
         imported = FromDocker(volumes=[*state.volumes, *state.folders])
         target = await read_facts(deployed, project, UpdateOptions(from_docker=imported))
@@ -130,6 +123,8 @@ class _Migration:
                 self._progress.say(f"Volume {name}  Kept as an earlier run has copied it")
             for copy in plan.copies:
                 await self._copy(deployed, copy, state)
+            copied = {each.source: each.claim.metadata.name for each in plan.copies if not each.is_folder}
+            await settle(deployed, update.target, copied)
             await apply_with_progress(update, self._progress)
             await wait_until_started(update, Expectations(), self._progress)
         except (OrchestraError, OSError, asyncio.CancelledError):
@@ -221,33 +216,13 @@ class _Migration:
 
     async def _create_claims(self, update: Update, plan: MigrationPlan) -> None:
         """Gives each claim an empty volume, with which no pod starts."""
-        client = update.deployed.client
-        for obj in update.objects:
-            if isinstance(obj, core.Namespace):
-                await apply_object(client, obj)
-        names = {each.claim.metadata.name for each in plan.copies}
-        stored = (
-            obj for obj in update.target.existing or () if isinstance(obj, storage.PersistentVolumeClaim)
-        )
-        # An interrupted run may have left a part of a copy, or a task that installs an outdated one.
-        unfinished = [each for each in stored if each.metadata.name in names and each.spec.volumeName]
-        await workloads.delete(update.deployed, unfinished, None)
-        if plan.copies:
-            try:
-                await client.list(PERSISTENT_VOLUME, limit=1)
-            except Forbidden:
-                raise OrchestraError("copying volumes takes an administrator's permissions") from None
+        deployed = update.deployed
+        if plan.copies and not await filling.may_copy(deployed):
+            raise OrchestraError("copying volumes takes an administrator's permissions")
+        await workloads.create_namespace(deployed.client, update.objects)
+        await filling.delete_unfinished(deployed, plan.copies, update.target.existing or ())
         for copy in plan.copies:
-            metadata = (await apply_object(client, copy.claim)).metadata
-            claim = self._claim(metadata.namespace, metadata.name)
-            # These are not applied with the claim, because the next `up` would then remove them.
-            await annotate(claim, {COPIED_FROM: "", volumes.RESTORING: volumes.AWAITS_DATA})
-            try:
-                await provision(claim, copy.node)
-            except OrchestraError as error:
-                raise OrchestraError(
-                    f"cannot copy {copy.source} into the claim {metadata.name}: {error}"
-                ) from None
+            await filling.create_claim(deployed, copy, self._progress, copied_from="")
 
     async def _stop(self, containers: Sequence[DockerContainer]) -> None:
         docker = self._docker
@@ -273,38 +248,18 @@ class _Migration:
                 self._progress.say(f"Container {container.name}  {outcome}")
         self._progress.clear()
 
-    def _claim(self, namespace: str, name: str) -> ClaimedVolume:
-        return ClaimedVolume(self._session.client, namespace, name, self._session.print_line)
-
     async def _copy(self, deployed: DeployedProject, copy: VolumeCopy, state: DockerState) -> None:
-        name = copy.claim.metadata.name
-        claim = self._claim(deployed.namespace, name)
         own = [each for each in state.containers if each.project == self._project.name]
-        sent = 0
 
-        async def chunks(files: Iterator[volume_files.File]) -> AsyncIterator[bytes]:
-            nonlocal sent
-            pieces = volume_files.chunks_of(files)
-            shown_at = time.monotonic()
-            while chunk := await in_daemon_thread(lambda: next(pieces, b"")):
-                sent += len(chunk)
-                if time.monotonic() > shown_at + _PROGRESS_SECONDS:
-                    shown_at = time.monotonic()
-                    self._progress.show(f"Volume {name}  Copying: {size_text(sent)}")
-                yield chunk
+        async def confirm(claim: ClaimedVolume) -> None:
+            if await self._starts(own) != state.starts:
+                raise OrchestraError(
+                    f"Docker has started the project again while {claim.name} was being copied"
+                )
+            await annotate(claim, {COPIED_FROM: state.starts})
 
         async with self._files_of(copy, state) as files:
-
-            async def send(volume: str, snapshot: str) -> None:
-                await deployed.client.put_volume(volume, snapshot, chunks(files))
-                if await self._starts(own) != state.starts:
-                    raise OrchestraError(
-                        f"Docker has started the project again while {name} was being copied"
-                    )
-                await annotate(claim, {COPIED_FROM: state.starts})
-
-            await fill(claim, volumes.node_of(await claim.fetch()), send, is_new=True)
-        self._progress.say(f"Volume {name}  Copied from {copy.source}: {size_text(sent)}")
+            await filling.fill_claim(deployed, copy, files, self._progress, confirm)
 
     @asynccontextmanager
     async def _files_of(

@@ -79,12 +79,8 @@ def plan_migration(
             continue
         old = stored.get(name)
         copied_from = None if old is None else old.metadata.annotations.get(COPIED_FROM)
-        if (
-            old is None
-            or not old.spec.volumeName
-            or (copied_from is not None and volumes.why_awaits_data(old))
-        ):
-            copies.append(VolumeCopy(claim, source, _node_for(claim, target, conversion)))
+        if is_unfilled(old):
+            copies.append(VolumeCopy(claim, source, node_for(claim, target, conversion)))
         elif copied_from is not None and docker.starts in ("", copied_from):
             finished.append(name)
         else:
@@ -97,6 +93,15 @@ def plan_migration(
             f"`orchestra delete pvc -n {conversion.namespace} {' '.join(occupied)}`"
         )
     return MigrationPlan(copies, finished, errors)
+
+
+def is_unfilled(stored: storage.PersistentVolumeClaim | None) -> bool:
+    """Whether a claim has no data yet, and waits for no restore."""
+    if stored is None:
+        return True
+    if volumes.why_awaits_data(stored):
+        return COPIED_FROM in stored.metadata.annotations
+    return not stored.spec.volumeName
 
 
 def _obstacles(project: Project, docker: DockerState, copies: Sequence[VolumeCopy]) -> list[str]:
@@ -126,7 +131,7 @@ def _obstacles(project: Project, docker: DockerState, copies: Sequence[VolumeCop
     return list(dict.fromkeys(errors))
 
 
-def _node_for(claim: storage.PersistentVolumeClaim, target: Target, conversion: Conversion) -> str:
+def node_for(claim: storage.PersistentVolumeClaim, target: Target, conversion: Conversion) -> str:
     """Returns the node for a claim's data, preferably this machine."""
     selected = claim.metadata.annotations.get(volumes.SELECTED_NODE)
     if selected:

@@ -10,6 +10,8 @@ from orchestra.pb import storage
 
 # On a claim that `compose migrate` has created: a hash of when Docker last started the project's containers.
 COPIED_FROM: Final = "orchestra.dev/compose-copied-from"
+# Its value if `up` has copied a folder.
+FROM_FOLDER: Final = "folder"
 _LABEL: Final = "com.docker.compose."
 
 

@@ -15,7 +15,7 @@ from orchestra.base.errors import Forbidden, Reported
 from orchestra.base.system.portability import IS_LINUX
 from orchestra.cli.compose.data import engine
 from orchestra.cli.compose.data.conflicts import Conflict, ProjectHere, Write, find_conflicts, writes_of
-from orchestra.cli.compose.data.model import COPIED_FROM, DockerContainer, volume_for
+from orchestra.cli.compose.data.model import COPIED_FROM, FROM_FOLDER, DockerContainer
 from orchestra.cli.compose.facts import find_local_nodes
 from orchestra.cli.compose.projects import DeployedProject, Workload
 from orchestra.cli.session import Session
@@ -91,7 +91,7 @@ async def _find(
         from orchestra.cli.compose.data.docker_client import DockerError
 
         try:
-            async with _connected(address) as client:
+            async with connected(address) as client:
                 if address.startswith(engine.UNIX):
                     local = await _local_containers(client, here, real_writes)
                 else:
@@ -125,7 +125,7 @@ async def _local_containers(
 
 
 @asynccontextmanager
-async def _connected(address: str) -> AsyncIterator["DockerClient"]:
+async def connected(address: str) -> AsyncIterator["DockerClient"]:
     """Yields a client, and limits the time for all its requests. Raises: DockerError."""
     from orchestra.cli.compose.data.docker_client import DockerClient, DockerError
 
@@ -215,7 +215,8 @@ def check_no_unfinished_copy(deployed: DeployedProject, target: Target) -> None:
     names = [
         each.metadata.name
         for each in claims
-        if COPIED_FROM in each.metadata.annotations and volumes.why_awaits_data(each)
+        if each.metadata.annotations.get(COPIED_FROM, FROM_FOLDER) != FROM_FOLDER
+        and volumes.why_awaits_data(each)
     ]
     if names:
         raise Reported(
@@ -226,42 +227,3 @@ def check_no_unfinished_copy(deployed: DeployedProject, target: Target) -> None:
                 f"`orchestra delete pvc -n {deployed.namespace} {' '.join(names)}`.",
             ]
         )
-
-
-async def report_volumes(
-    session: Session, project: Project, target: Target, objects: Sequence[ApiObject]
-) -> None:
-    """Warns of each new claim among `objects` whose volume Docker has."""
-    stored = {
-        obj.metadata.name for obj in target.existing or () if isinstance(obj, storage.PersistentVolumeClaim)
-    }
-    claims = [
-        obj
-        for obj in objects
-        if isinstance(obj, storage.PersistentVolumeClaim)
-        and obj.metadata.name not in stored
-        and not obj.spec.volumeName
-    ]
-    address = engine.find_running_engine(os.environ) if claims else ""
-    names: Collection[str] = ()
-    containers: Sequence[DockerContainer] = ()
-    if address:
-        from orchestra.cli.compose.data.docker_client import DockerError
-
-        try:
-            async with _connected(address) as client:
-                names = await client.volumes()
-                containers = await client.containers() if names else ()
-        except DockerError as error:
-            session.warn(f"warning: {error}. New volumes start empty, even if it has data for them")
-            return
-    for claim in claims:
-        name, path = volume_for(claim, project, containers)
-        if name in names or (name and not address and engine.has_volume_on_disk(os.environ, name)):
-            subject = (
-                "starts empty" if path[0] == "volumes" else f"its volume {claim.metadata.name} starts empty"
-            )
-            message = (
-                f"{subject}, although Docker has it with its data. `orchestra compose migrate` copies that"
-            )
-            session.warn(f"warning: {project.problem(path, message)}")

@@ -1,10 +1,11 @@
-"""Reads the files of a Docker volume, and turns them into the frames from which a node restores a volume.
+"""Reads a Docker volume or a folder, and turns it into the frames from which a node restores a volume.
 
 Root reads the volume's folder, which is exact. Otherwise the engine sends a tar archive, which needs no
 program in any image, but has times in whole seconds and no extended attributes except capabilities. Blocks of
 zeros become holes either way. All functions block, and hold no more than a block of a file's content.
 """
 
+import io
 import os
 import stat
 import tarfile
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.portability import IS_LINUX
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.compose.data.docker_client import DockerClient
 from orchestra.pb.trees_v1_pb2 import Attribute, Block, Entry, Frame
@@ -46,6 +48,43 @@ def files_in_folder(folder: Path) -> Iterator[File]:
         yield File(item.entry, tree.blocks(item) if item.entry.size else ())
 
 
+def files_in_own_folder(folder: str) -> Iterator[File]:
+    """Yields the files of a folder on any system, as an archive would have them. Raises: OrchestraError."""
+    with tarfile.open(fileobj=io.BytesIO(), mode="w") as archive:
+        # Each entry is a path, and its name in the archive.
+        pending = [(os.path.realpath(folder), "top")]
+        while pending:
+            path, name = pending.pop()
+            try:
+                member = archive.gettarinfo(path, name)
+                if member is None:
+                    # It is a socket.
+                    continue
+                if not IS_LINUX:
+                    # As in Docker Desktop, every user of a container may use the files.
+                    member.uid = member.gid = 0
+                    member.mode |= (member.mode >> 6 & 0o7) * 0o11
+                if member.isdir():
+                    children = sorted(os.listdir(path), key=_encode, reverse=True)
+                    pending += [(os.path.join(path, each), f"{name}/{each}") for each in children]
+                if member.isreg():
+                    with open(path, "rb") as content:
+                        yield File(_entry_of(member, (0, 0)), _blocks_of_file(content, path, member.size))
+                else:
+                    yield File(_entry_of(member, (0, 0)))
+            except OSError as error:
+                raise OrchestraError(f"cannot read {path}: {error.strerror}") from None
+
+
+def _blocks_of_file(content: IO[bytes], path: str, size: int) -> Iterator[tuple[int, bytes, bytes]]:
+    try:
+        yield from _blocks_of(content)
+    except OSError as error:
+        raise OrchestraError(f"cannot read {path}: {error.strerror}") from None
+    if content.tell() != size:
+        raise OrchestraError(f"{path} has changed while it was copied")
+
+
 def files_in_container(client: DockerClient, container: str, root_ids: tuple[int, int]) -> Iterator[File]:
     """Yields the files at a container's MOUNT_POINT. `root_ids` is that of `EngineFacts`."""
     with client.response("GET", f"/containers/{container}/archive", {"path": MOUNT_POINT}) as response:
@@ -58,7 +97,9 @@ def files_in_archive(stream: IO[bytes], root_ids: tuple[int, int] = (0, 0)) -> I
         with tarfile.open(fileobj=stream, mode="r|", encoding="utf-8", bufsize=tree.BLOCK_BYTES) as archive:
             while (member := archive.next()) is not None:
                 content = archive.extractfile(member) if member.isreg() else None
-                yield File(_entry_of(member, root_ids), () if content is None else _blocks_of(content))
+                yield File(
+                    _entry_of(member, root_ids), () if content is None else _blocks_in_archive(content)
+                )
                 archive.members.clear()  # type: ignore[attr-defined]
     except tarfile.TarError as error:
         raise OrchestraError(f"Docker has sent a damaged archive: {error}") from None
@@ -99,11 +140,15 @@ def _path_of(name: str) -> bytes:
 def _blocks_of(content: IO[bytes]) -> Iterator[tuple[int, bytes, bytes]]:
     zeros = bytes(tree.BLOCK_BYTES)
     offset = 0
+    while data := content.read(tree.BLOCK_BYTES):
+        if not zeros.startswith(data):
+            yield offset, tree.block_hash(data), data
+        offset += len(data)
+
+
+def _blocks_in_archive(content: IO[bytes]) -> Iterator[tuple[int, bytes, bytes]]:
     try:
-        while data := content.read(tree.BLOCK_BYTES):
-            if not zeros.startswith(data):
-                yield offset, tree.block_hash(data), data
-            offset += len(data)
+        yield from _blocks_of(content)
     except (tarfile.TarError, OSError, HTTPException) as error:
         raise OrchestraError(f"Docker's archive has ended early: {error!r}") from None
 

@@ -1,1 +1,1 @@
-"""Helpers for the keys of one container: what the nodes can apply, and the owners of its secrets."""
+"""Helpers for the keys of one container: what the nodes can apply, and its secrets and configs."""

@@ -43,9 +43,7 @@ def with_permissions(
         return _owned_by_root(context, member, reference, content, path, is_file=is_file)
     if is_file:
         options = _options_of_source(context, content, target)
-        if reference.keys() & {"uid", "gid", "mode"}:
-            why = "as in Docker Compose, a `file` keeps its own owner and mode"
-            context.warn(path, f"uid, gid and mode are not applied: {why}")
+        report_unapplied_owner(context, reference, path)
     else:
         uid = _id_of(context, reference.get("uid", "0"), (*path, "uid"))
         gid = _id_of(context, reference.get("gid", "0"), (*path, "gid"))
@@ -73,6 +71,12 @@ def with_permissions(
     if options != [FileOptions(target=target, uid=0, gid=0)]:
         member.options.setdefault("files", []).extend(options)
     return content
+
+
+def report_unapplied_owner(context: Context, reference: FileReference, path: KeyPath) -> None:
+    if reference.keys() & {"uid", "gid", "mode"}:
+        why = "as in Docker Compose, a `file` keeps its own owner and mode"
+        context.warn(path, f"uid, gid and mode are not applied: {why}")
 
 
 def _id_of(context: Context, text: str, path: KeyPath) -> int:

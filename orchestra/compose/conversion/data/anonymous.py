@@ -10,7 +10,6 @@ from typing import NamedTuple
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.groups import Member
-from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
@@ -52,17 +51,12 @@ def is_unsaved(context: Context, member: Member, target: str, *, is_from_image: 
     deployed = context.deployed_container(member.name)
     if deployed is None or member.name in context.target.renewed_services:
         return False
-    container = deployed[0]
-    for workload in context.own_existing():
-        template = template_of(workload)
-        if template is None or container not in (*template.spec.containers, *template.spec.initContainers):
-            continue
-        if isinstance(workload, batch.Job) and jobs.true_condition(workload.status, jobs.COMPLETE):
-            return False
-        mounted = {mount.name for mount in container.volumeMounts if mount.mountPath == target}
-        if mounted:
-            volumes = (each for each in template.spec.volumes if each.name in mounted)
-            return any(each.volumeSource.HasField("emptyDir") for each in volumes)
-    facts = context.target.images.get(container.image)
+    workload = context.deployed_workload(member.name)
+    if isinstance(workload, batch.Job) and jobs.true_condition(workload.status, jobs.COMPLETE):
+        return False
+    source = context.deployed_volume(member.name, target)
+    if source is not None:
+        return source.HasField("emptyDir")
+    facts = context.target.images.get(deployed[0].image)
     # An unknown earlier version of the image probably has the same VOLUMEs.
     return is_from_image if facts is None else target in map(normalize_target, facts.volumes)

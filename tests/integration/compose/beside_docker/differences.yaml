@@ -40,8 +40,6 @@
 # Secrets and configs.
 - reason: A secret or config from `content` or `environment` is a mount, so that no secret reaches the node's disk.
   where: {scenario: secrets, aspect: replaces-1 rename}
-- reason: A `file` is copied into the cluster, so that the service can run on any node. Docker mounts it.
-  where: {scenario: secrets, aspect: at once, orchestra: public}
 
 # Volumes.
 - reason: Every user may write to a new volume that gets nothing from the image. Under Docker, only root may.

@@ -98,7 +98,7 @@ def test_a_secret_keeps_the_owner_and_the_mode_of_its_file():
 
 
 def test_the_files_of_a_rootless_nodes_user_belong_to_root():
-    _, mode, files = convert_secret(nodes=[node_with(**{USER_LABEL: "1000"})], local_nodes=["n1"])
+    _, mode, files = convert_secret(nodes=[node_with(**{USER_LABEL: "1000"}), node("n2")], local_nodes=["n1"])
     assert (mode, files) == (0o600, None)
 
 

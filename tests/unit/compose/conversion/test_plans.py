@@ -179,3 +179,10 @@ def test_a_service_of_expose_stays_although_it_has_the_labels_of_the_project(man
     extra.metadata.managedFields.add(manager=manager)
     plan = plan_update(run(DATABASE, after=old).conversion, [*old.stored, extra])
     assert _names([*plan.delete_before, *plan.delete_after]) == deleted
+
+
+def test_down_leaves_spared_services_with_their_volumes() -> None:
+    text = "services: {a: {image: a, volumes: [/a]}, b: {image: b, volumes: [/b]}}"
+    plan = plan_down("shop", "shop", run(text).stored, volumes=True, spared=["b"])
+    assert {obj.metadata.name for stage in plan.stages for obj in stage} == {"a", "a-a"}
+    assert [claim.metadata.name for claim in plan.kept_claims] == ["b-b"]

@@ -115,22 +115,31 @@ def test_a_missing_file_does_not_become_a_folder_silently() -> None:
 @pytest.mark.parametrize(
     ("mount", "files", "level", "message"),
     [
-        (
-            "./db:/var/lib/db",
-            {"db/a": b"a"},
-            "warning",
-            "starts empty. To copy the files: `orchestra cp -n shop",
-        ),
+        ("./db:/var/lib/db", {"db/a": b"a"}, "info", "./db is copied into the claim db"),
         ("./site:/site:ro", {"site/a": bytes(1 << 20)}, "warning", "./site is larger than 960 KiB"),
         ("./site:/site:ro", {f"site/{n}": b"" for n in range(300)}, "warning", "has more than 256 files"),
-        ("./acme.json:/acme.json", {"acme.json": b""}, "warning", "the copy is read-only: to keep"),
+        ("./acme.json:/acme.json", {"acme.json": b""}, "error", "would be a read-only copy"),
+        ("./notes:/srv/notes", {"notes/a": b"a"}, "error", "would be a read-only copy"),
+        ("./conf:/etc/app", {"conf/a": b"a"}, "info", "and the copy is read-only"),
         ("./app.conf:/app.conf", {}, "error", "./app.conf does not exist"),
         ("./big:/big", {"big": bytes(1 << 20)}, "error", "./big is larger than 960 KiB"),
     ],
-    ids=range(6),
+    ids=range(8),
 )
 def test_what_cannot_be_copied_is_reported(mount: str, files: dict, level: str, message: str) -> None:
     assert message in run(service(f"volumes: ['{mount}']"), files=files, may_fail=True).notes(level)
+
+
+def test_a_new_claim_gets_the_files_of_its_outermost_folder() -> None:
+    text = service("volumes: ['./data:/data', './data/db:/db', './logs:/logs']")
+    assert run(text, files={"data/db/a": b"a"}).conversion.local_folders == {"data": "/home/ann/shop/data"}
+
+
+def test_a_deployed_copy_of_a_writable_folder_stays() -> None:
+    files = {"notes/a": b"a"}
+    first = run(service("volumes: ['./notes:/notes:ro']"), files=files)
+    second = run(service("volumes: ['./notes:/notes']"), files=files, after=first)
+    assert second.mounts("app") == {"/notes": "configMap"}
 
 
 def test_a_reader_gets_the_claim_that_another_service_writes() -> None:

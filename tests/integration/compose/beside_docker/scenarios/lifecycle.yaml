@@ -13,6 +13,10 @@ files:
     services:
       once: *counter
       always: {<<: *counter, restart: always}
+      optional: {image: probe, init: true, command: sleep 1d, profiles: [more]}
+  orphan.yaml: |
+    services:
+      orphan: {image: probe, init: true, command: sleep 1d}
   copied.txt: {text: "copied\n", mode: 0640, uid: 101}
   started.sh: |
     await "[ \$(logs | grep -c 'start: $1') = 2 ]"
@@ -38,4 +42,6 @@ steps:
   up after kill: compose up -d; . started.sh 4
   rm: compose rm --stop --force once; states
   update: VERSION=2 compose up -d; . started.sh '1 2'; logs
-  down: compose down; states; logs
+  down: compose -f compose.yaml -f orphan.yaml up -d optional orphan; compose down; states optional; compose ps -aq | wc -l
+  down with orphans: compose down --remove-orphans; compose ps -aq | wc -l
+  down with the profile: compose --profile more down; states; logs

@@ -62,5 +62,8 @@ steps:
     compose up -d waits
     echo edited >public.txt
     inside waits 'echo at once: $(cat /public)'
+    echo replaced >new.txt; mv new.txt public.txt
+    compose restart -t 0 waits
+    inside waits 'echo after restart: $(cat /public)'
     compose up -d waits
     inside waits 'echo after up: $(cat /public)'

@@ -20,3 +20,7 @@ services:
     command: --appendonly yes
     volumes:
       - ./data:/data
+    secrets: [key]
+
+secrets:
+  key: {file: key}
