@@ -29,13 +29,13 @@ _READING_WORDS: Final = ("history", "list", "logs", "ls", "ps", "status", "versi
 # These act on the whole cluster, although -n would suggest that they spare other namespaces. Commands that
 # name nodes or other cluster-scoped objects accept -n, as in kubectl.
 WITHOUT_NAMESPACE: Final = (
-    "backup disable", "backup enable", "backup now", "certificate default", "certificate dns allow",
+    "backup disable", "backup enable", "certificate default", "certificate dns allow",
     "certificate dns remove", "certificate permit", "chaos undo", "cluster", "config delete-context",
     "config import", "config refresh", "config rename-context", "config use-context", "dashboard publish",
     "dashboard unpublish", "exposure close-inherited", "exposure route", "exposure trust", "image prune",
     "image rm", "logout", "member", "mesh", "notify add", "notify heartbeat", "notify remove", "notify test",
-    "revoke", "sign-in", "snapshot keys", "snapshot restore", "snapshot save", "token", "user admit",
-    "user revoke", "vpn gateway", "vpn remove", "vpn renew",
+    "revoke", "sign-in", "snapshot keys", "snapshot restore", "snapshot restore-namespace", "snapshot save",
+    "token", "user admit", "user revoke", "vpn gateway", "vpn remove", "vpn renew",
 )  # fmt: skip
 # These reach machines and not a cluster's API. Each has the only global flags that it reads.
 ON_MACHINES: Final = {
@@ -45,6 +45,7 @@ ON_MACHINES: Final = {
 # "A B: C D" means that each of A and B has an effect only together with C or D.
 NEEDS: Final = {
     "apply": ("timeout: wait", "all prune-allowlist: prune"),
+    "backup now": ("namespace: accept",),
     "cluster rotate-authority": ("force timeout: finish",),
     "create clusterrole": ("resource-name: resource",),
     "create token": ("bound-object-kind: bound-object-name",),
@@ -54,8 +55,14 @@ NEEDS: Final = {
         "at series key-file password-file s3-endpoint s3-region s3-credentials-file s3-ca-file: restore",
     ),
     "fleet upgrade": ("force: drain",),
+    "node reboot": ("timeout: wait",),
     "run": ("pod-running-timeout: attach stdin",),
     "set env": ("resolve: list",),
+    "snapshot restore": ("initial-cluster-token: initial-cluster",),
+    **{
+        f"volume {verb}": ("timeout: wait",)
+        for verb in ("cancel", "convert", "move", "restore", "rm", "snapshot")
+    },
 }
 # "A B: C D" means that each of A and B has no effect together with C or D.
 EXCLUDES: Final = {
@@ -66,7 +73,9 @@ EXCLUDES: Final = {
     "down": ("context server: data-dir",),
     "fleet add": ("roles: filename",),
     "login": ("port: device",),
+    "node reboot": ("timeout: cancel",),
     "run": ("output: attach stdin",),
+    "snapshot save": ("key-file: no-keys", "context: data-dir"),
     "uninstall": ("delete-data force: only-contexts",),
 }
 _EXCLUDES_EVERYWHERE: Final = (
@@ -74,7 +83,7 @@ _EXCLUDES_EVERYWHERE: Final = (
     "all-namespaces field-selector: filename kustomize",
 )
 # An empty value, as from an unset variable, would select everything, or the newest backup.
-_NEVER_EMPTY: Final = ("at", "field-selector", "node", "selector", "to", "to-namespace")
+_NEVER_EMPTY: Final = ("at", "field-selector", "node", "pod-selector", "selector", "to", "to-namespace")
 
 
 def is_among(name: str, names: Collection[str]) -> bool:
@@ -122,7 +131,7 @@ def _combination_problems(
                 where = "the hosts of a fleet" if group == "fleet" else "this machine"
                 yield f"`{name}` acts on {where}, so --{flag} would be ignored"
     if "namespace" in given and is_among(name, WITHOUT_NAMESPACE):
-        yield f"`{name}` is not limited to a namespace, so --namespace would be ignored"
+        yield f"`{name}` is not limited by --namespace, which would be ignored"
     for dependent, others in map(parse_rule, NEEDS.get(name, ())):
         if given & dependent and not active & others:
             yield f"--{min(given & dependent)} has no effect without --{' or --'.join(sorted(others))}"

@@ -1,8 +1,10 @@
 """Implements `orchestra compose up`: it applies a project, waits for it, and without -d shows its logs."""
 
 import asyncio
+import math
 import re
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from orchestra.aio.signals import on_signals
@@ -31,6 +33,7 @@ from orchestra.cli.printing.names import object_name
 from orchestra.cli.session import Session
 from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.project import Project
+from orchestra.objects.codec.zero_values import same
 from orchestra.pb import storage
 
 _ATTACHED_FLAGS: Final = (
@@ -102,6 +105,9 @@ async def run_up(session: Session) -> int:
         for change in await update.dry_run():
             session.print_line(f"{object_name(change.obj)} {change.outcome} (dry run)")
         return 0
+    grace_seconds = grace_seconds_of(session)
+    if grace_seconds is not None:
+        update = await _stop_replaced_services(update, progress, grace_seconds)
     if not is_detached:
         return await _AttachedRun(session, project, update, named, progress).run()
     await apply_with_progress(update, progress)
@@ -141,6 +147,24 @@ def _set_scales(project: Project, texts: Sequence[str]) -> None:
         if service.get("deploy", {}).get("mode", "").startswith("global"):
             raise UsageError(f"--scale does not apply to {found[1]}, which runs once on every node")
         service["scale"] = int(found[2])
+
+
+async def _stop_replaced_services(update: Update, progress: ProgressPrinter, grace_seconds: int) -> Update:
+    """Stops the containers that the update replaces. Their controllers would use the pods' grace period."""
+    services: list[str] = []
+    for change in await update.dry_run():
+        before = change.before
+        after = change.after
+        if isinstance(before, Workload) and (
+            not isinstance(after, Workload)
+            or change.outcome == "replaced"
+            or not same(before.spec.template, after.spec.template)
+        ):
+            services += services_of(before)
+    if not services:
+        return update
+    await stop_services(update.deployed, services, progress, grace_seconds)
+    return replace(update, read_at=-math.inf)
 
 
 async def apply_with_progress(update: Update, progress: ProgressPrinter) -> None:

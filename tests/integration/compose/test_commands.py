@@ -266,6 +266,20 @@ async def test_a_timeout_may_exceed_the_grace_period(site, verb, restart):
     await folder.type("compose down")
 
 
+@pytest.mark.parametrize("restart", ["always", pytest.param("no", marks=pytest.mark.exhaustive)])
+async def test_up_gives_a_replaced_container_its_timeout(site, restart):
+    script = "cat /data/log; trap 'sleep 1.5; echo saved >>/data/log; exit' TERM; echo up; sleep 999 & wait"
+    keys = {"restart": restart, "stop_grace_period": "0s", "volumes": ["/data"], "environment": ["A=${A}"]}
+    folder = site.project(
+        f"timed-{restart}", services(db=service(script, **keys), other=service("sleep 999"))
+    )
+    for value, line in (("1", "up"), ("2", "saved")):
+        (folder.path / ".env").write_text(f"A={value}")
+        assert "other  Stopped" not in (await folder.type("compose up -d -t 30")).err
+        await until(lambda: folder.type("compose logs db"), lambda said, line=line: line in said.out)
+    await folder.type("compose down -v -t 0")
+
+
 async def test_an_attached_up_ends_with_the_tests(site):
     done = {"setup": {"condition": "service_completed_successfully"}}
     text = services(
