@@ -84,7 +84,7 @@ VERBS: dict[str, tuple[str, str, str]] = {
     "cluster-info": ("verbs.cluster_info", _MANAGE, "Display the masters' addresses and their state"),
     "member": ("verbs.member", _MANAGE, "List and change the masters of the cluster"),
     "mesh": ("verbs.mesh", _MANAGE, "Show and change the encrypted network between sites"),
-    "backup": ("verbs.backup", _MANAGE, "Turn on backups, list what they have, or back up now"),
+    "backup": ("verbs.backup", _MANAGE, "Turn on backups, list what they have, or restore from them"),
     "snapshot": ("verbs.snapshot", _MANAGE, "Back up the cluster to a file, and restore it"),
     "volume": ("verbs.volume", _MANAGE, "Move, snapshot and restore the data of persistent volume claims"),
     "cordon": ("verbs.cordon", _MANAGE, "Mark a node as unschedulable"),

@@ -23,7 +23,7 @@ from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
 from orchestra.master.membership.own_member import OwnMember
 from orchestra.master.security import open_gate
-from orchestra.master.settings import MasterSettings, host_of, is_wildcard
+from orchestra.master.settings import MasterSettings
 from orchestra.pb import raft_v1_pb2, trust_v1_pb2
 from orchestra.security.access.calls import requires_right
 from orchestra.security.access.filters.gate import Gate
@@ -122,12 +122,10 @@ class EmbeddedBackend:
         await self._backups.run(recorder, items)
 
     def _local_api_address(self) -> str:
-        """Returns the address at which a process on this machine reaches this master's API."""
         listen = self._settings.listen
-        host = "127.0.0.1" if is_wildcard(listen) else host_of(listen)
         # With the port 0 the system has chosen a port, which the published address has.
         address = self._member.api_address if listen.endswith(":0") else listen
-        return f"{host}:{address.rpartition(':')[2]}"
+        return self._settings.local_api_address(int(address.rpartition(":")[2]))
 
     @property
     def store(self) -> Store:

@@ -131,6 +131,10 @@ class MasterSettings:
             return self.advertise
         return "" if is_wildcard(self.listen) else f"{host_of(self.listen)}:{port}"
 
+    def local_api_address(self, port: int) -> str:
+        """Returns the address at which a process on this machine reaches the API."""
+        return f"{'127.0.0.1' if is_wildcard(self.listen) else host_of(self.listen)}:{port}"
+
     @property
     def further_hosts(self) -> tuple[str, ...]:
         """Additional hosts on which the API listens, so that pods reach a master that listens on loopback.

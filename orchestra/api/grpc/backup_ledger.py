@@ -1,7 +1,8 @@
-"""The gRPC service BackupLedger. The leader answers, in `master/backups`."""
+"""The gRPC services BackupLedger and Recovery. The leader answers, in `master/backups`."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from typing import Final, Protocol
 
 from google.protobuf.message import Message
@@ -11,9 +12,11 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
 from orchestra.pb import ledger_v1_pb2 as pb
+from orchestra.pb import recovery_v1_pb2 as recovery
 from orchestra.store.informer import Informers
 
 BACKUP_LEDGER: Final = pb.DESCRIPTOR.services_by_name["BackupLedger"]
+RECOVERY: Final = recovery.DESCRIPTOR.services_by_name["Recovery"]
 
 # Calls CheckMaster at an API address, with a timeout in seconds. Raises: ApiError.
 AskMaster = Callable[[str, float], Awaitable[pb.MasterCheck]]
@@ -56,11 +59,11 @@ class BackupLedgerService:
         self.switch: Callable[[], Awaitable[Switch]] | None = None
         self.chooser: Callable[[], Awaitable[Chooser]] | None = None
 
-    async def _forward(self, method: str, request: Message, context: Context) -> bytes:
+    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
         path = f"/{BACKUP_LEDGER.full_name}/{method}"
         return await self._forwarding.unary(path, request.SerializeToString(), context)
 
-    async def GetReport(self, request: pb.ReportRequest, context: Context) -> pb.Report | bytes:
+    async def GetReport(self, request: pb.ReportRequest, context: Context | None) -> pb.Report | bytes:
         hub = self._agents.hub
         if hub is None or self.reporter is None:
             return await self._forward("GetReport", request, context)
@@ -107,3 +110,66 @@ class BackupLedgerService:
         finally:
             await peer.close()
         return pb.MasterCheck.FromString(answer)
+
+
+class Recoverer(Protocol):
+    """The leader's side of the service Recovery."""
+
+    async def list(self, selection: recovery.Selection) -> recovery.Listing: ...
+
+    def read(self, selection: recovery.Selection) -> AsyncGenerator[recovery.Chunk, None]: ...
+
+    async def restore(self, request: recovery.RestoreRequest) -> recovery.Run: ...
+
+    def get_run(self, request: recovery.RunRequest) -> recovery.Run: ...
+
+    def cancel_run(self, request: recovery.RunRequest) -> recovery.Run: ...
+
+
+class RecoveryService:
+    """Answers on the leader, and forwards to it elsewhere. A REST request has no `context`."""
+
+    def __init__(self, agents: AgentsService, forwarding: Forwarding) -> None:
+        self._agents = agents
+        self._forwarding = forwarding
+        # Set when the control plane is assembled.
+        self.recoverer: Callable[[], Awaitable[Recoverer]] | None = None
+
+    async def _if_leading(self) -> Recoverer | None:
+        return None if self._agents.hub is None or self.recoverer is None else await self.recoverer()
+
+    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
+        path = f"/{RECOVERY.full_name}/{method}"
+        return await self._forwarding.unary(path, request.SerializeToString(), context)
+
+    async def List(self, request: recovery.Selection, context: Context | None) -> recovery.Listing | bytes:
+        leader = await self._if_leading()
+        return await (leader.list(request) if leader else self._forward("List", request, context))
+
+    async def Read(
+        self, request: recovery.Selection, context: Context
+    ) -> AsyncGenerator[recovery.Chunk | bytes, None]:
+        chunks: AsyncGenerator[recovery.Chunk | bytes, None]
+        if leader := await self._if_leading():
+            chunks = leader.read(request)
+        else:
+            chunks = self._forwarding.stream(
+                f"/{RECOVERY.full_name}/Read", request.SerializeToString(), context
+            )
+        async with aclosing(chunks):
+            async for chunk in chunks:
+                yield chunk
+
+    async def Restore(
+        self, request: recovery.RestoreRequest, context: Context | None
+    ) -> recovery.Run | bytes:
+        leader = await self._if_leading()
+        return await (leader.restore(request) if leader else self._forward("Restore", request, context))
+
+    async def GetRun(self, request: recovery.RunRequest, context: Context | None) -> recovery.Run | bytes:
+        leader = await self._if_leading()
+        return leader.get_run(request) if leader else await self._forward("GetRun", request, context)
+
+    async def CancelRun(self, request: recovery.RunRequest, context: Context | None) -> recovery.Run | bytes:
+        leader = await self._if_leading()
+        return leader.cancel_run(request) if leader else await self._forward("CancelRun", request, context)

@@ -263,6 +263,23 @@ class BackupsService:
         command = _copy_command(volume, verb, target=snapshot.folder)
         return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)
 
+    async def _put_path(
+        self, hub: "AgentHub", request: pb.VolumeInput, data: AsyncIterator[bytes]
+    ) -> _Outputs:
+        from orchestra.api.grpc import folder_copies
+        from orchestra.api.grpc.mounted_storage import copies
+
+        folder = request.host_folder
+        if request.HasField("host_folder") and not folder.nfs_server:
+            return await folder_copies.put_path(hub, folder, request.path, data)
+        volume = None if folder.nfs_server else await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
+        if volume is None or not volumes.is_provisioned(volume):
+            # Like a backup, it uses the mount of a pod that keeps running.
+            command = CopyCommand(verb=CopyCommand.PUT_PATH, path=request.path)
+            return copies.save(hub, self.objects, copies.storage_of(volume or folder), command, data)
+        command = _copy_command(volume, CopyCommand.PUT_PATH, source=volumes.DATA_FOLDER, path=request.path)
+        return stream_command(hub, session_of_node(hub, volumes.node_of(volume)).node, command, data)
+
     async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> pb.HasVolumeResponse | bytes:
         """Asks the volume's nodes whether they still have its data. A deleted node has none."""
         if (hub := self._agents.hub) is None:
@@ -337,7 +354,10 @@ class BackupsService:
                     yield answer
             return
         first = _decode_input(await anext(requests, b""))
-        outputs = await self._restore(self._require_hub(), first, CopyCommand.IMPORT, _data_of(requests))
+        if first.path:
+            outputs = await self._put_path(self._require_hub(), first, _data_of(requests))
+        else:
+            outputs = await self._restore(self._require_hub(), first, CopyCommand.IMPORT, _data_of(requests))
         async with aclosing(outputs):
             async for output in outputs:
                 if isinstance(output, CopyResult):

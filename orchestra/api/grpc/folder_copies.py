@@ -209,6 +209,16 @@ def _approve_restored(nodes: list[str], path: str, records: core.ConfigMap) -> b
     return has_records
 
 
+async def put_path(
+    hub: "AgentHub", folder: HostFolder, path: bytes, data: AsyncIterator[bytes]
+) -> AsyncGenerator[bytes | CopyResult, None]:
+    """Returns the outputs of a PUT_PATH."""
+    node, _ = await _look(hub, folder)
+    command = _command(CopyCommand.PUT_PATH, folder, node)
+    command.path = path
+    return stream_command(hub, node, command, data)
+
+
 async def _nodes_of_machine(
     hub: "AgentHub", objects: ObjectStore, folder: HostFolder, node: str
 ) -> list[str]:

@@ -16,7 +16,7 @@ from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepaliv
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpHandler
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.backup_ledger import BACKUP_LEDGER, BackupLedgerService
+from orchestra.api.grpc.backup_ledger import BACKUP_LEDGER, RECOVERY, BackupLedgerService, RecoveryService
 from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
 from orchestra.api.grpc.faults import FAULT_HOLDERS, FAULTS, FaultsService
@@ -128,6 +128,8 @@ class ApiServer:
         add(IMAGES, self.images)
         self.backup_ledger = BackupLedgerService(self._agents, self._forwarding)
         add(BACKUP_LEDGER, self.backup_ledger)
+        self.recovery = RecoveryService(self._agents, self._forwarding)
+        add(RECOVERY, self.recovery)
         self.sites = SitesService(self._agents, self._forwarding)
         add(SITES, self.sites)
         self.drains = DrainsService(self._forwarding)

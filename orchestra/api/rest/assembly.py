@@ -8,6 +8,7 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.rest.aggregation.services import Aggregator
+from orchestra.api.rest.backups import add_backups
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.discovery import add_discovery
 from orchestra.api.rest.health import add_health
@@ -68,6 +69,7 @@ def rest_api(
     add_insight(routes, server.insight, server.sites)
     _add_compose(routes, objects, server)
     _add_drains(routes, server)
+    add_backups(routes, server)
     return api
 
 

@@ -42,22 +42,22 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.Why(fill_request(pb.Ref(), call.query)))
+        return await json_reply(await insight.Why(fill_request(pb.Ref(), call.query)))
 
     async def why_url(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.WhyUrl(fill_request(pb.UrlRequest(), call.query)))
+        return await json_reply(await insight.WhyUrl(fill_request(pb.UrlRequest(), call.query)))
 
     async def history(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.History(fill_request(pb.HistoryRequest(), call.query)))
+        return await json_reply(await insight.History(fill_request(pb.HistoryRequest(), call.query)))
 
     async def claims(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.Claims(pb.ClaimsRequest(claims=call.query.all("claims"))))
+        return await json_reply(await insight.Claims(pb.ClaimsRequest(claims=call.query.all("claims"))))
 
     async def traffic(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query)))
+        return await json_reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query)))
 
     async def exposure(call: RestCall) -> HttpResponse:
-        return await _reply(await insight.Exposure(pb.ExposureRequest()))
+        return await json_reply(await insight.Exposure(pb.ExposureRequest()))
 
     async def mesh(call: RestCall) -> HttpResponse:
         await CALLER.get().require(READ_MESH)
@@ -174,7 +174,7 @@ def _update_line(update: bytes) -> bytes:
     return _json_with_cached_items(pb.OverviewUpdate.FromString(update), "cards", _card_json) + b"\n"
 
 
-async def _reply(message: Message) -> HttpResponse:
+async def json_reply(message: Message) -> HttpResponse:
     is_large = message.ByteSize() > _LARGE_REPLY_BYTES
     return HttpResponse(
         200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), queue_name="encoding")

@@ -40,13 +40,34 @@ CHOICE_FLAGS = (
     Flag(
         "at",
         "Use the folder's last backup before this time: 2026-03-01T02:30:00Z, a local time or date, or an "
-        "age such as 36h (default: the newest backup).",
+        "age such as 36h or 7d (default: the newest backup).",
     ),
     SERIES_FLAG,
 )
 PASSWORD_FLAG = Flag(
     "password-file",
     "A file with the backups' password. It opens the whole backup.",
+)
+# The flags of the commands that restore into a running cluster.
+TARGET_FLAGS = (
+    Flag("to-namespace", "Restore into this namespace instead of the original one."),
+    Flag(
+        "allow-empty",
+        "Create a claim, or move a workload from a lost node, even if the backup lacks its data.",
+        type="bool",
+    ),
+    Flag("storage-class", "The StorageClass of the claims that are created (default: that in the backup)."),
+    Flag(
+        "force",
+        "A restore deletes the pods that use the volume. Allow that even for pods that no "
+        "controller would recreate.",
+        type="bool",
+    ),
+    Flag(
+        "to",
+        "The node that gets the data (default: the volume's own node, or if that no longer "
+        "exists, another that can run its pods).",
+    ),
 )
 # The flags of `orchestra backup enable` that a master has with the prefix "backup-".
 SCHEDULE_FLAGS = (

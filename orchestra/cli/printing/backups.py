@@ -1,7 +1,7 @@
 """Formats the leader's report on backups."""
 
 from collections.abc import Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from orchestra.cli.printing.sizes import size_text
@@ -65,8 +65,10 @@ def summary_data(report: pb.Report) -> dict[str, object]:
     return {
         "destination": report.destination or None,
         "paused": report.is_paused,
-        "last": {"name": report.last_name, "taken": _time(report.last_time)} if report.last_time else None,
-        "next": _time(report.next_time) if report.next_time else None,
+        "last": {"name": report.last_name, "taken": time_text(report.last_time)}
+        if report.last_time
+        else None,
+        "next": time_text(report.next_time) if report.next_time else None,
         "running": running if report.HasField("activity") else None,
         "notes": list(report.notes),
     }
@@ -82,10 +84,11 @@ def report_data(report: pb.Report) -> dict[str, object]:
 
 
 def _source_data(source: pb.SourceReport) -> dict[str, object]:
-    good = {"name": source.good_name, "taken": _time(source.good_time), "size": source.good_size}
+    good = {"name": source.good_name, "taken": time_text(source.good_time), "size": source.good_size}
     texts = ("namespace", "name", "title", "type", "description", "node", "state", "reason")
     return {**{name: getattr(source, name) for name in texts}, "lastGood": good if source.good_time else None}
 
 
-def _time(seconds: int) -> str:
-    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+def time_text(seconds: int) -> str:
+    """Formats a time as --at takes it."""
+    return f"{datetime.fromtimestamp(0, UTC) + timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%SZ}"

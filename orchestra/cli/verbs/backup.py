@@ -10,7 +10,13 @@ from typing import Final
 from orchestra.base.errors import DeadlineExceeded, NotSupported, OrchestraError, Unavailable, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import S3_FLAGS, SCHEDULE_FLAGS, reject_flags
+from orchestra.cli.daemons.backup_flags import (
+    S3_FLAGS,
+    SCHEDULE_FLAGS,
+    SERIES_FLAG,
+    TARGET_FLAGS,
+    reject_flags,
+)
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing import backups as printing
 from orchestra.cli.printing.structured import FORMATTERS
@@ -24,6 +30,11 @@ _POLL_SECONDS: Final = 1.0
 # How long `backup now` waits for masters that restart, or elect a new leader.
 _OUTAGE_SECONDS: Final = 120.0
 _TIMEOUT_FLAG: Final = Flag("timeout", "How long to wait for the backup. 0 means no limit.", type="duration")
+_AT_FLAG: Final = Flag(
+    "at",
+    "Use the last backup before this time: an age such as 7d or 36h, 2026-03-01T02:30:00Z, or a local time "
+    "or date (default: the last good backup).",
+)
 _SETTING_FLAGS: Final = (
     Flag("password-file", "A file with the password that encrypts the backups. Keep a copy of it."),
     *S3_FLAGS,
@@ -115,6 +126,20 @@ async def _disable(session: Session) -> int:
     return 0
 
 
+async def _list(session: Session) -> int:
+    from orchestra.cli.verbs.backup_recovery import list_backups
+
+    with _explaining_old_masters():
+        return await list_backups(session)
+
+
+async def _restore(session: Session) -> int:
+    from orchestra.cli.verbs.backup_recovery import restore
+
+    with _explaining_old_masters():
+        return await restore(session)
+
+
 async def _wait_for_backup(session: Session, ticket: int, before: pb.Report) -> int:
     """Follows the backup of a request, prints its result, and returns the exit code."""
     session.warn("The masters take a backup. It goes on if you interrupt this command.")
@@ -164,13 +189,13 @@ async def _follow(session: Session, ticket: int) -> pb.Report:
 COMMANDS = (
     Command(
         name="backup",
-        summary="Turn scheduled backups on or off, show them, or take one now. `orchestra snapshot` restores "
-        "them, and saves a backup to a file.",
+        summary="Turn scheduled backups on or off, show them, take one now, or restore from them. `orchestra "
+        "snapshot` works with a file or a named destination.",
         usage="SUBCOMMAND [options]",
         examples="""
         orchestra backup enable /mnt/backups --password-file backup-password
         orchestra backup status
-        orchestra backup now
+        orchestra backup restore photos --at 7d
         """,
         commands=(
             Command(
@@ -219,6 +244,47 @@ COMMANDS = (
                 usage="NAME... [options]",
                 examples="orchestra backup include /mnt/library",
                 run=partial(backup_coverage.choose, includes=True),
+            ),
+            Command(
+                name="backup list",
+                summary="List the backups of an application, a Compose project, a namespace or a volume. "
+                "With a PATH, list the content of that folder, or the versions of that file.",
+                usage="[NAME [PATH]] [--at=TIME]",
+                flags=(
+                    _AT_FLAG,
+                    SERIES_FLAG,
+                    NO_HEADERS,
+                    Flag("output", "The output format: json or yaml.", "o"),
+                ),
+                examples="""
+                orchestra backup list photos
+                orchestra backup list photos albums --at 7d
+                """,
+                run=_list,
+            ),
+            Command(
+                name="backup restore",
+                summary="Restore the data of an application, a Compose project, a namespace or a volume, and "
+                "its objects if it was deleted. With a PATH, restore only that file or folder, while the "
+                "pods run. Whatever is replaced is kept. Without a NAME, restore all data that is lost.",
+                usage="[NAME [PATH]] [--at=TIME] [--output=LOCAL]",
+                flags=(
+                    _AT_FLAG,
+                    Flag(
+                        "output",
+                        "Write the files to this path on this computer instead, or print a file with -.",
+                        "o",
+                    ),
+                    SERIES_FLAG,
+                    *TARGET_FLAGS,
+                ),
+                examples="""
+                orchestra backup restore photos --at 7d
+                orchestra backup restore photos albums/a.jpg --at 7d
+                orchestra backup restore photos albums --output .
+                orchestra backup restore volume/data-db-0 -n shop
+                """,
+                run=_restore,
             ),
             Command(
                 name="backup now",

@@ -6,35 +6,23 @@ encryption keys are saved in a separate file.
 """
 
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, PASSWORD_FLAG, S3_FLAGS, SERIES_FLAG
+from orchestra.cli.daemons.backup_flags import (
+    CHOICE_FLAGS,
+    PASSWORD_FLAG,
+    S3_FLAGS,
+    SERIES_FLAG,
+    TARGET_FLAGS,
+)
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.verbs import snapshot_commands
 
 _OUTPUT = Flag("output", "The output format: json or yaml.", "o")
 _KEY_FILE = Flag("key-file", "The file with the cluster's keys, which open the backup (default: FILE.keys).")
-# The flags of the commands that restore into a running cluster.
 _RESTORE_DATA_FLAGS = (
     *CHOICE_FLAGS,
     PASSWORD_FLAG,
     _KEY_FILE,
-    Flag("to-namespace", "Restore into this namespace instead of the original one."),
-    Flag(
-        "allow-empty",
-        "Create a claim, or move a workload from a lost node, even if the backup lacks its data.",
-        type="bool",
-    ),
-    Flag("storage-class", "The StorageClass of the claims that are created (default: that in the backup)."),
-    Flag(
-        "force",
-        "A restore deletes the pods that use the volume. Allow that even for pods that no "
-        "controller would recreate.",
-        type="bool",
-    ),
-    Flag(
-        "to",
-        "The node that gets the data (default: the volume's own node, or if that no longer "
-        "exists, another that can run its pods).",
-    ),
+    *TARGET_FLAGS,
     Flag("timeout", "How long to wait for each volume. 0 means no limit.", type="duration"),
     *S3_FLAGS,
 )

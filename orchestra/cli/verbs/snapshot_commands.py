@@ -321,11 +321,13 @@ async def dump(session: Session) -> int:
 async def restore_one_namespace(session: Session) -> int:
     """Restores a namespace with its data. The arguments are the backup and the namespace."""
     from orchestra.master.backups.restoring.namespaces import restore_namespace
+    from orchestra.master.backups.restoring.sources import SavedSources
 
     if len(session.arguments) != 2:
         raise UsageError("exactly two arguments are required: the backup or its folder, and a NAMESPACE")
     async with local_backup(session, text=session.arguments[0]) as backup:
-        return await restore_namespace(restore_of(session), backup, session.arguments[1])
+        restore = restore_of(session)
+        return await restore_namespace(restore, SavedSources(restore, backup), session.arguments[1])
 
 
 def _make_data_dir(

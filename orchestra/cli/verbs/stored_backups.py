@@ -196,13 +196,16 @@ async def _choose_backup(session: Session, location: Location, location_text: st
 def parse_moment(text: str, now: float) -> int:
     """Parses the value of --at into a Unix time. A time without a zone is local. Raises: UsageError."""
     try:
+        if days := re.fullmatch(r"(\d+(?:\.\d+)?)([dw])((?:\d.*[smh])?)", text):
+            rest = parse_duration(days[3] or "0")
+            return int(now - float(days[1]) * (7 if days[2] == "w" else 1) * 86400 - rest)
         if text.endswith(("s", "m", "h")):
             return int(now - abs(parse_duration(text)))
         # A date stands for the end of that day.
         is_date = re.fullmatch(r"\d{4}-\d\d-\d\d", text)
         return int(datetime.fromisoformat(f"{text}T23:59:59" if is_date else text).timestamp())
     except (ValueError, OverflowError, OSError):
-        examples = '2026-03-01T02:30:00Z, "2026-03-01 14:00", 2026-03-01, or an age such as 36h'
+        examples = '2026-03-01T02:30:00Z, "2026-03-01 14:00", 2026-03-01, or an age such as 36h or 7d'
         raise UsageError(f"--at takes a time: {examples}") from None
 
 

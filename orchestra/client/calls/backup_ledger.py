@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.aio.rpc.services import stub
+from orchestra.client.calls.recovery import RecoveryCalls
 from orchestra.client.connection import Connection, Endpoint
 from orchestra.pb import ledger_v1_pb2 as pb
 
@@ -20,10 +21,11 @@ def _ledger(endpoint: Endpoint) -> "BackupLedgerAsyncStub":
     return cast("BackupLedgerAsyncStub", stub(endpoint.channel, service, endpoint.metadata))
 
 
-class BackupLedgerCalls:
+class BackupLedgerCalls(RecoveryCalls):
     """Every method may raise ApiError. Masters before 0.7.0 answer with NotSupported."""
 
     def __init__(self, connection: Connection) -> None:
+        self._connection = connection
         self._unary = connection.unary
 
     async def report(self, *, with_sources: bool = False) -> pb.Report:

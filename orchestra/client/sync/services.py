@@ -3,11 +3,11 @@
 from orchestra.client.calls.backup_ledger import BackupLedgerCalls
 from orchestra.client.calls.faults import FaultCalls
 from orchestra.client.calls.vpn import VpnCalls
-from orchestra.client.sync.wrapping import Wrapper, blocking
+from orchestra.client.sync.wrapping import Wrapper, blocking, iterating
 
 
 class SyncBackupLedgerCalls(Wrapper[BackupLedgerCalls]):
-    """Controls scheduled backups, and reports on them. Every method may raise ApiError."""
+    """Controls scheduled backups, and restores from them. Every method may raise ApiError."""
 
     back_up = blocking(BackupLedgerCalls.back_up)
     disable = blocking(BackupLedgerCalls.disable)
@@ -15,6 +15,11 @@ class SyncBackupLedgerCalls(Wrapper[BackupLedgerCalls]):
     choose = blocking(BackupLedgerCalls.choose)
     enable = blocking(BackupLedgerCalls.enable)
     report = blocking(BackupLedgerCalls.report)
+    cancel_restore = blocking(BackupLedgerCalls.cancel_restore)
+    list = blocking(BackupLedgerCalls.list)
+    read = iterating(BackupLedgerCalls.read)
+    start_restore = blocking(BackupLedgerCalls.start_restore)
+    wait_for_restore = blocking(BackupLedgerCalls.wait_for_restore)
 
 
 class SyncVpnCalls(Wrapper[VpnCalls]):

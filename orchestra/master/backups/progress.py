@@ -66,12 +66,12 @@ async def _write(store: Store, guards: Sequence[Compare], *operations: Op) -> No
         raise StoreUnavailable("another master leads")
 
 
-def _decode_progress(value: bytes, cluster: str) -> BackupProgress | None:
+def _decode_progress(value: bytes, cluster: str | None) -> BackupProgress | None:
     try:
         fields = json.loads(value)
-        if fields["cluster"] == cluster and re.fullmatch("[0-9a-f]{12}", fields["series"]):
+        if cluster in (None, fields["cluster"]) and re.fullmatch("[0-9a-f]{12}", fields["series"]):
             numbers = (int(fields[name]) for name in ("taken", "size", "keyring_version"))
-            return BackupProgress(cluster, fields["series"], *numbers)
+            return BackupProgress(fields["cluster"], fields["series"], *numbers)
     except (ValueError, KeyError, TypeError) as error:
         log.warning("cannot read the record of backups: a new series begins", why=error)
     return None
@@ -104,8 +104,11 @@ async def note_full_coverage(store: Store) -> None:
     await _write(store, (), Put(_COVERAGE_KEY, b""))
 
 
-async def read_ledger(store: Store, cluster: str) -> Ledger:
-    """Returns the ledger of the cluster's series, which is empty if there is none."""
+async def read_ledger(store: Store, cluster: str | None) -> Ledger:
+    """Returns the ledger of the cluster's series, which is empty if there is none.
+
+    With None, a restored cluster that has no series yet gets that of its original.
+    """
     record = await _read(store, KEY)
     progress = _decode_progress(record.value, cluster) if record else None
     if progress is None:

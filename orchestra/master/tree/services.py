@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
     from orchestra.master.backups.coverage.service import Coverage
     from orchestra.master.backups.enabling.switch import BackupSwitch
+    from orchestra.master.backups.recovery.runner import RecoveryRunner
     from orchestra.master.backups.reporting import BackupReporter
 
 # How long the overview waits for the sign-in provider.
@@ -54,6 +55,8 @@ class MasterServices:
         parts.server.backup_ledger.switch = self._backup_switch
         parts.server.backup_ledger.chooser = self._backup_coverage
         self._coverage: Coverage | None = None
+        parts.server.recovery.recoverer = self._recoverer
+        self._recovery: RecoveryRunner | None = None
         parts.save_history = self._history.save
         parts.metrics_sources.append(self._add_metrics)
         parts.supervisor.start("saved-history", self._history.run)
@@ -232,6 +235,23 @@ class MasterServices:
             masters = {each.name: each.api_address for each in members if each.name}
         has_flags = self._settings.backups is not None
         return BackupSwitch(backend.store, backend.cluster_id(), backend.gate.keys, has_flags, masters)
+
+    async def _recoverer(self) -> "RecoveryRunner":
+        await import_in_thread("orchestra.master.backups.recovery.runner")
+        from orchestra.master.backups.recovery.runner import RecoveryRunner
+
+        if self._recovery is None:
+            backend = self._backend
+            settings = self._settings
+            self._recovery = RecoveryRunner(
+                backend.store,
+                backend.election,
+                backend.gate.keys,
+                settings.backups,
+                settings.data_dir,
+                settings.local_api_address(self._parts.port),
+            )
+        return self._recovery
 
     async def _backup_coverage(self) -> "Coverage":
         await import_in_thread("orchestra.master.backups.coverage.service")

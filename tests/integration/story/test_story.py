@@ -80,9 +80,7 @@ CHOOSE_BACKUP = (
 REMOVE = written("how-to/restoring.md", "orchestra fleet remove", ("pi2", "pi1"))
 REVOKE = written("how-to/fleet.md", "orchestra revoke", ("pi2", "pi1"))
 REPLACE = written("how-to/fleet.md", "orchestra fleet add pi@pi6")
-RESTORE_VOLUMES = written(
-    "how-to/restoring.md", "orchestra snapshot restore-volumes", (" data-db-0 -n shop --at 36h", "")
-)
+RESTORE_VOLUMES = written("how-to/restoring.md", "orchestra backup restore", (" photos", ""))
 RESTORE_ALL = written("how-to/restoring.md", "orchestra fleet up", ("pi@new3", "pi@new3 root@vm2"))
 
 
@@ -189,7 +187,7 @@ class Story:
         await self.type(REMOVE)
         await status_with(self.world, "desk", 1, "Nodes:    3 of 3", "Problem: statefulset/db")
         del self.rows.acknowledged[self.saved_rows :]
-        await self.type(f"{CHOOSE_BACKUP}; {RESTORE_VOLUMES}", REVOKE, REPLACE)
+        await self.type(RESTORE_VOLUMES, REVOKE, REPLACE)
         await self.back_up()
         await self.check("Masters:  3 of 3", "Nodes:    4 of 4")
 

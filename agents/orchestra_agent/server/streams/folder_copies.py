@@ -22,7 +22,7 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
-from orchestra_agent.volumes.copier.folder_names import work_folder_of
+from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX, work_folder_of
 from orchestra_agent.volumes.copier.live.measuring import measure
 from orchestra_agent.volumes.persistent_volumes.folder_contents import read_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
@@ -56,6 +56,8 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
                 result = await folder.save(call, command)
             case CopyCommand.IMPORT | CopyCommand.RECOVER:
                 result = await folder.restore(call, command)
+            case CopyCommand.PUT_PATH:
+                result = await folder.put_path(call, command)
             case _:
                 raise OrchestraError("this agent does not know the command: upgrade it")
     except OSError as error:
@@ -190,6 +192,17 @@ class _Folder:
 
     def _nested_links(self) -> list[str]:
         return [each for each in self._folder.nested if not is_within(os.path.realpath(each), self._real)]
+
+    async def put_path(self, call: StreamCall, command: CopyCommand) -> CopyResult:
+        held = self._context.volumes.held_folders
+        if any(is_within(self._real, each) or is_within(each, self._real) for each in held):
+            raise OrchestraError(f"another restore uses {self._folder.path}")
+        held.add(self._real)
+        try:
+            return await self._run_copier(call, command, self._real)
+        finally:
+            held.remove(self._real)
+            await asyncio.to_thread(remove_tree, Path(self._real, WORK_SUFFIX))
 
     async def restore(self, call: StreamCall, command: CopyCommand) -> CopyResult:
         if self._real not in self._context.volumes.held_folders or await self._users():

@@ -32,10 +32,12 @@ from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
+from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.pods.worker import PodWorker
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
+from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 
 # How long a command waits to become safe, or for deleted pods to stop, before it fails.
@@ -194,6 +196,10 @@ async def run_command(
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
         with contextlib.closing(Pause(context, writers)) as pause:
             result = await run_copier(call, home, command, thresholds, pause)
+    except asyncio.CancelledError:
+        if command.verb == CopyCommand.PUT_PATH:
+            await asyncio.to_thread(remove_tree, home / volumes.DATA_FOLDER / WORK_SUFFIX)
+        raise
     except OSError as error:
         raise OrchestraError(f"{error.filename or 'the copier'}: {error.strerror}") from error
     await call.send(result=result)

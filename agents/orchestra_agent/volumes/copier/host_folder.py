@@ -38,6 +38,11 @@ def run_command(
     if command.verb in (CopyCommand.IMPORT, CopyCommand.RECOVER):
         return _restore(command, frames, thresholds)
     path = Path(command.source)
+    if command.verb == CopyCommand.PUT_PATH:
+        from orchestra_agent.volumes.copier.single_path import put_path
+
+        with _pinned(path) as root:
+            return put_path(root, command.path, frames, DiskBudget(root, thresholds))
     policy = replace(policy, excludes=[*policy.excludes, *_OWN_FILES])
     with _pinned(path) as pinned:
         mode = pinned.stat().st_mode

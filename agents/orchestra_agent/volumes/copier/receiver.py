@@ -9,6 +9,7 @@ only regular files are opened for writing. No other process writes in the direct
 
 import contextlib
 import ctypes
+import itertools
 import os
 import stat
 from collections.abc import Iterator
@@ -68,6 +69,15 @@ def receive_tree(frames: FrameStream, root: Path, hashes_file: Path, disk_budget
     tree.save_hashes(hashes_file, hash_cache)
     tree.sync_directory(root.parent)
     return frame.end
+
+
+def receive_files(frames: FrameStream, root: Path, disk_budget: DiskBudget) -> None:
+    """Works like `receive_tree` for an empty `root`, and a sender that has no checksum."""
+    with contextlib.closing(_Writer(root, {}, disk_budget)) as writer:
+        for frame in itertools.takewhile(lambda each: not each.HasField("end"), iter(frames.receive, None)):
+            writer.apply(frame)
+        writer.touched.discard(b"")
+        writer.finish(sync_all=False)
 
 
 def _scan_tree(

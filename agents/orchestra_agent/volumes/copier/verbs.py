@@ -8,6 +8,7 @@ folder" has the live data that pods mount. The verbs are:
     EXPORT, IMPORT  send a folder to a backup, and receive it from one
     BACK_UP         add the data folder to a restic repository (see `restic.py`)
     RECOVER         restore the folder `target` from such a repository
+    PUT_PATH        restore one path into the data folder (see `single_path.py`)
     INSTALL         rename the data folder, if any, to `target`, and make `source` the data folder. The field
                     `task` is an idempotency key: repeating a finished INSTALL changes nothing.
     RETIRE          rename the data folder to `target`
@@ -81,6 +82,10 @@ def run_command(
                 # A backup is a full copy, and must be received into an empty folder.
                 home.drop_draft()
                 _receive(command, home, frames.replaying())
+            case CopyCommand.PUT_PATH:
+                from orchestra_agent.volumes.copier.single_path import put_path
+
+                return put_path(home.existing(DATA_FOLDER), command.path, frames, home.disk_budget)
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
             case CopyCommand.INSTALL:

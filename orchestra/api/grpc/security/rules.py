@@ -189,6 +189,14 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "PutVolume": _admin_rule("update", "snapshots"),
         "RunRestic": _admin_rule("update", "snapshots"),
     },
+    # Backups have the data and the Secrets of all namespaces.
+    "recovery.v1.Recovery": {
+        "List": _admin_rule("list", "restores"),
+        "Read": _admin_rule("get", "snapshots", "name"),
+        "Restore": _admin_rule("create", "restores"),
+        "GetRun": _admin_rule("get", "restores", "id"),
+        "CancelRun": _admin_rule("delete", "restores", "id"),
+    },
     "ledger.v1.BackupLedger": {
         "GetReport": lambda request: (
             Attributes("list", ORCHESTRA_API_GROUP, "members"),

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from orchestra.master.backups.ledger import entries, mounts, turns
-from orchestra.master.backups.ledger.problems import REMEMBERED_SECONDS, shrinkage, time_text
+from orchestra.master.backups.ledger.problems import REMEMBERED_SECONDS, restore_command, shrinkage, time_text
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.findings.finding import abbreviate_names
@@ -41,10 +41,10 @@ def source_reports(
         if source.copies and entries.saved_as(source) not in listed:
             row = _row(ledger, source, entries.name_of(source), source)
             row.state = "Gone"
-            row.reason = f"restore it with --at {time_text(row.good_time or source.copies[-1].taken)}"
+            row.reason = f"`{restore_command(source)}` restores it"
             if settings is not None and settings.keep:
                 until = time_text((source.gone_since or now) + settings.keep_deleted_seconds)
-                row.reason += f", before {until.partition('T')[0]}"
+                row.reason += f" until {until.partition('T')[0]}"
             rows.append(row)
     return sorted(rows, key=lambda row: (row.namespace, row.name))
 

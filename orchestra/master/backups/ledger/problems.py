@@ -1,5 +1,6 @@
 """Words the problems of scheduled backups, for `status`, `doctor`, the dashboard and notifications."""
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -38,6 +39,16 @@ def find_problems(
         found += _of_source(source, now)
     # Two volumes of one claim have one name.
     return sorted({each.id: each for each in found}.values(), key=lambda each: each.is_warning)
+
+
+def restore_command(source: Source) -> str:
+    """Returns the command that restores a source from its last good backup."""
+    if source.type == "dump":
+        return shlex.join(
+            ["orchestra", "backup", "restore", source.title, "dump", "-n", source.namespace, "-o", "."]
+        )
+    name = source.title if source.title.startswith((".", "/")) else f"volume/{source.claim}"
+    return shlex.join(["orchestra", "backup", "restore", name, "-n", source.namespace])
 
 
 def time_text(time: int) -> str:
@@ -170,8 +181,8 @@ def _of_source(source: Source, now: int) -> Iterator[Problem]:
         yield Problem(id=f"backups/flawed/{name}", text=text, remedy=_RUN_AGAIN, is_warning=True)
     if is_emptied(source):
         remedy = f"If that is intended, run `orchestra backup now --accept {name}`."
-        if before := best_copies(source.copies):
-            restore = f"`orchestra snapshot restore-volumes` with `--at {time_text(before[0].taken)}`"
+        if best_copies(source.copies):
+            restore = f"`{restore_command(source)}`"
             remedy += f" Otherwise, {restore} brings the data back."
         text = f"In the newest backup, {subject} {shrinkage(source)} ({age()})."
         yield Problem(id=f"backups/emptied/{name}", text=text, remedy=remedy, is_warning=True)

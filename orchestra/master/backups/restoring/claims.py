@@ -27,7 +27,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes import csi
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 
@@ -247,12 +247,15 @@ async def restore_data(
 
     async def send(volume: str, snapshot: str) -> None:
         warn_of_flaws(restore, saved, data)
+        restore.progress.begin(f"restoring {describe(saved)}", data.size if data.reference else 0)
         if data.reference is None:
             await restore.client.put_volume(volume, snapshot, full_copy(backup, saved))
         else:
             async with open_repository(backup, data.reference.repository) as repository:
+                repository.traffic = restore.progress.traffic
                 target = VolumeInput(volume=volume, snapshot=snapshot)
                 await repository.restore_on_node(restore.client, target, data.reference)
+        restore.progress.begin(f"putting {describe(saved)} in place")
 
     previous = await fill(claim, node, send, is_new=is_new, next_state=next_state)
     kept = f"; its previous data is the snapshot {previous}" if previous else ""

@@ -142,9 +142,11 @@ class FolderRestore:
         backup = self.sources.backup_of(saved)
         target = VolumeInput(host_folder=folder, restores_folder=True, force=restore.request.force)
         target.host_folder.size = data.size
+        restore.progress.begin(f"restoring {self._title(saved)}", data.size if data.reference else 0)
         if data.reference is None:
             return await restore.client.put_folder(target, full_copy(backup, saved))
         async with open_repository(backup, data.reference.repository) as repository:
+            repository.traffic = restore.progress.traffic
             return await repository.restore_on_node(restore.client, target, data.reference)
 
     def expect_all(self) -> None:

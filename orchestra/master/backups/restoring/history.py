@@ -45,6 +45,7 @@ class Version(NamedTuple):
     saved: SavedVolume
     size: int
     # As in `Copy`.
+    snapshot: str = ""
     flaw: str = ""
     is_emptied: bool = False
     is_damaged: bool = False
@@ -80,13 +81,14 @@ def ledger_in(store: KvStateMachine, series: str) -> Ledger:
 
 
 async def complete(
-    ledger: Ledger, stored: Sequence[Backup], destination: BackupDestination, reporter: Reporter
+    ledger: Ledger, stored: Sequence[Backup], destination: BackupDestination, reporter: Reporter, at: int = 0
 ) -> None:
-    """Makes a ledger describe the last COPIES_MAX of the `stored` backups, and any others that it has."""
+    """Makes a ledger describe the `stored` backups, or of very many at least the last up to `at`."""
     entries.forget_backups(ledger, {each.taken for each in ledger.backups} - {each.taken for each in stored})
     known = {each.taken for each in ledger.backups}
     with tempfile.TemporaryDirectory() as folder:
-        for backup in (each for each in stored[-COPIES_MAX:] if each.taken not in known):
+        early_enough = [each for each in stored if not at or each.taken <= at]
+        for backup in (each for each in early_enough[-COPIES_MAX:] if each.taken not in known):
             try:
                 volumes, lacks = await survey.stored_items(destination, backup, Path(folder, backup.name))
             except OrchestraError as error:
@@ -124,7 +126,15 @@ def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History
             saved = entries.saved_as(source)._replace(volume=copy.volume.partition(" ")[0])
             is_damaged = copy.taken <= source.damage.until
             versions.append(
-                Version(Backup(copy.taken, series), saved, copy.size, copy.flaw, is_emptied, is_damaged)
+                Version(
+                    Backup(copy.taken, series),
+                    saved,
+                    copy.size,
+                    copy.snapshot,
+                    copy.flaw,
+                    is_emptied,
+                    is_damaged,
+                )
             )
             if not is_emptied:
                 best.append(copy)

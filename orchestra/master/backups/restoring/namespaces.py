@@ -6,14 +6,15 @@ nothing, and changes existing objects only with --overwrite. After a failure, th
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Awaitable, Collection, Iterable, Sequence
+from typing import NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError
 from orchestra.base.versions import release_of
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.restoring import claims as restored_claims
-from orchestra.master.backups.restoring.files import LocalBackup, check_restic
+from orchestra.master.backups.restoring.files import check_restic
 from orchestra.master.backups.restoring.folders import FolderRestore
 from orchestra.master.backups.restoring.objects import RestoredObjects, restore_managers
 from orchestra.master.backups.restoring.request import Restore
@@ -43,8 +44,18 @@ from orchestra.pb import core, storage
 from orchestra.store.replication.backups.backup import check_backup
 
 
-async def restore_namespace(restore: Restore, backup: LocalBackup, old_name: str) -> int:
+class Part(NamedTuple):
+    """Some of a namespace. Its data replaces what exists, and its objects do not."""
+
+    uids: Collection[str]
+    sources: Sequence[SavedVolume]
+
+
+async def restore_namespace(
+    restore: Restore, sources: SavedSources, old_name: str, part: Part | None = None
+) -> int:
     """Restores the backup's namespace `old_name`, and returns the exit code. Raises: OrchestraError."""
+    backup = sources.backup
     # Reads the whole file, and raises if it is damaged.
     await asyncio.to_thread(check_backup, backup.file)
     stored = await stored_objects(backup, with_secrets=True)
@@ -52,8 +63,7 @@ async def restore_namespace(restore: Restore, backup: LocalBackup, old_name: str
         names = ", ".join(each.metadata.name for each in stored.of_kind(NAMESPACE))
         raise OrchestraError(f'this backup holds no namespace "{old_name}", but {names}')
     name = restore.request.to_namespace or old_name
-    sources = SavedSources(restore, backup)
-    own_sources = [each for each in sources.all if each.namespace == old_name]
+    own_sources = part.sources if part else [each for each in sources.all if each.namespace == old_name]
     relocation = await Relocation.survey(restore, sources, stored, old_name)
     await _check_exposure_is_kept(restore, relocation.nodes)
     folders = FolderRestore(restore, sources, relocation)
@@ -69,7 +79,7 @@ async def restore_namespace(restore: Restore, backup: LocalBackup, old_name: str
         copied_paths=folders.old_paths(),
         default_scope=_default_scope(stored),
     )
-    return await _NamespaceRestore(restore, folders, stored, old_name, target).run()
+    return await _NamespaceRestore(restore, folders, stored, old_name, target, part).run()
 
 
 async def _check_exposure_is_kept(restore: Restore, nodes: Iterable[core.Node]) -> None:
@@ -109,6 +119,7 @@ class _NamespaceRestore:
         stored: StoredObjects,
         old_name: str,
         target: plan.Target,
+        part: Part | None,
     ) -> None:
         self._restore = restore
         self._folders = folders
@@ -117,7 +128,11 @@ class _NamespaceRestore:
         self._stored = stored
         self._old_name = old_name
         self._name = target.namespace
-        self._planned, self._warnings = plan.plan_namespace(stored.in_namespace(old_name), target)
+        objects = [
+            each for each in stored.in_namespace(old_name) if not part or each[1].metadata.uid in part.uids
+        ]
+        self._planned, self._warnings = plan.plan_namespace(objects, target)
+        self._replaces_data = restore.request.overwrite or part is not None
         self._relocation = folders.relocation
         self._volumes = self._sources.all
         self._objects = RestoredObjects(restore, self._name)
@@ -154,7 +169,7 @@ class _NamespaceRestore:
         for each in claims:
             if saved := with_data.get(each.old_uid):
                 await self._attempt(each, self._restore_claim(each, saved))
-        await folders.restore(overwrite=restore.request.overwrite, allows_missing=restore.request.allow_empty)
+        await folders.restore(overwrite=self._replaces_data, allows_missing=restore.request.allow_empty)
         if self._failures > failures_before or folders.failures:
             restore.reporter.warn(
                 "error: no workload is created while data is missing: fix this, and run it again"
@@ -167,7 +182,7 @@ class _NamespaceRestore:
                 await self._attempt(each, self._objects.finish(each))
         for warning in (*self._warnings, *await self._missing_cluster_objects()):
             restore.reporter.warn(f"Warning: {warning}")
-        if self._kept and not restore.request.overwrite:
+        if self._kept and not self._replaces_data:
             restore.reporter.print_line(
                 "Objects and claims that exist are kept as they are. --overwrite replaces them."
             )
@@ -191,7 +206,7 @@ class _NamespaceRestore:
         for each in claims:
             claim = each.obj
             assert isinstance(claim, storage.PersistentVolumeClaim)
-            saved = SavedVolume(self._old_name, claim.metadata.name, claim.spec.volumeName)
+            saved = self._sources.of_claim(self._old_name, claim.metadata.name, claim.spec.volumeName)
             data = self._volumes.get(saved)
             volume = self._stored.get(PERSISTENT_VOLUME, "", saved.volume) if saved.volume else None
             if data is not None and not data.problem:
@@ -295,7 +310,7 @@ class _NamespaceRestore:
         # Read the claim again: the claims before this one may have taken hours.
         live = await self._objects.get(planned)
         is_unfinished = live.metadata.annotations.get(RESTORING) == AWAITS_DATA
-        if not is_unfinished and not restore.request.overwrite:
+        if not is_unfinished and not self._replaces_data:
             self._keep(planned)
             return
         await restored_claims.prepare_volume(

@@ -1,9 +1,10 @@
 """What a user asks of a restore, and where its output goes."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
+from orchestra.master.backups.job import Traffic
 
 if TYPE_CHECKING:
     from orchestra.client import Client
@@ -44,6 +45,27 @@ class RestoreRequest:
     uses_setting: bool = False
 
 
+@dataclass(slots=True)
+class Progress:
+    """What a restore is doing."""
+
+    step: str = ""
+    # 0 if it is unknown.
+    total_bytes: int = 0
+    # That of the step.
+    traffic: Traffic = field(default_factory=Traffic)
+
+    def begin(self, step: str, total_bytes: int = 0) -> None:
+        self.step = step
+        self.total_bytes = total_bytes
+        self.traffic = Traffic()
+
+    @property
+    def done_bytes(self) -> int:
+        """An estimate, because restic's data is compressed."""
+        return min(self.traffic.to_nodes, self.total_bytes)
+
+
 @dataclass(frozen=True, slots=True)
 class Restore:
     """One run of a restore. Its client's field manager must be RESTORER."""
@@ -51,6 +73,7 @@ class Restore:
     client: "Client"
     request: RestoreRequest
     reporter: Reporter
+    progress: Progress = field(default_factory=Progress)
 
     def claim(self, namespace: str, name: str) -> ClaimedVolume:
         request = self.request

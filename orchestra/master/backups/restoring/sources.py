@@ -65,6 +65,11 @@ class SavedSources:
     def backup_of(self, saved: SavedVolume) -> LocalBackup:
         return self._from_others.get(saved, self.backup)
 
+    def of_claim(self, namespace: str, claim: str, volume: str) -> SavedVolume:
+        """Returns the source of one of this backup's claims. `take_from` may have given it another volume."""
+        taken = (each for each in self._from_others if name_of(each) == (namespace, claim))
+        return next(taken, SavedVolume(namespace, claim, volume))
+
     def take_from(self, backup: LocalBackup, saved: SavedVolume) -> None:
         """Takes a source from another backup, in place of what this one has under its name."""
         data = volumes_of(backup.file).get(saved)
@@ -139,8 +144,11 @@ class SavedSources:
         """Reminds the user of the dumps, which a restore does not load."""
         for saved in chosen:
             if saved.type == "dump" and not self.all[saved].problem:
+                command = "snapshot dump"
+                if self._restore.request.uses_setting:
+                    command = f"backup restore {saved.workload} dump -n {saved.namespace} --output -"
                 self._restore.reporter.hint(
-                    f"The backup also has {describe(saved)}: `orchestra snapshot dump` prints it"
+                    f"The backup also has {describe(saved)}: `orchestra {command}` prints it"
                 )
 
     def _choice(self, saved: SavedVolume) -> str:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Self, cast
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
+from orchestra.client import Client
 from orchestra.client.waiting.missing_data import release_folders
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.control.controllers.storage.plans.copies.restore_placement import (
@@ -56,11 +57,16 @@ from orchestra.pb.copies_v1_pb2 import HostFolder
 _DELETION_ROUNDS = 10
 
 
-async def _list(restore: Restore, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
-    return (await restore.client.list(kind, "", labels=INVENTORY_LABELS.get(kind.resource, ""))).items
+async def _list(client: Client, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
+    return (await client.list(kind, "", labels=INVENTORY_LABELS.get(kind.resource, ""))).items
 
 
-def _readable(stored: StoredObjects, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
+async def live_objects(client: Client) -> dict[str, Sequence[ApiObject]]:
+    """Returns the objects that `data_sources` needs."""
+    return {kind.resource: await _list(client, kind) for kind in INVENTORY_KINDS}
+
+
+def readable(stored: StoredObjects, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
     """Returns no objects if they are encrypted. They only improve the choice of a node."""
     try:
         return stored.of_kind(kind, namespace)
@@ -93,9 +99,7 @@ class Relocation:
     @classmethod
     async def survey(cls, restore: Restore, sources: SavedSources, stored: StoredObjects, old: str) -> Self:
         """`old` is a namespace of the backup whose claims and workloads the cluster may lack, or ""."""
-        relocation = cls(
-            restore, sources, {kind.resource: await _list(restore, kind) for kind in INVENTORY_KINDS}
-        )
+        relocation = cls(restore, sources, await live_objects(restore.client))
         relocation._place(stored, old)
         return relocation
 
@@ -115,11 +119,11 @@ class Relocation:
         pods = [folder_plan.pod_of(each) for each in objects]
         if old:
             namespace = self.namespace_for(old)
-            for volume in _readable(stored, PERSISTENT_VOLUME):
+            for volume in readable(stored, PERSISTENT_VOLUME):
                 if SavedVolume(old, volume.spec.claimRef.name, volume.metadata.name) in self._sources.all:
                     self._add_claim(namespace, volume)
             known = {each.metadata.name for each in pods if each.metadata.namespace == namespace}
-            for obj in (each for kind in kinds for each in _readable(stored, kind, old)):
+            for obj in (each for kind in kinds for each in readable(stored, kind, old)):
                 if obj.metadata.name not in known and not _has_ended(obj):
                     obj.metadata.namespace = namespace
                     pods.append(folder_plan.pod_of(obj))
@@ -133,7 +137,7 @@ class Relocation:
                 self._in_backup.add(claim)
         data |= self._in_backup
         data |= folder_plan.other_paths(pods, data, self._existing)
-        self._were_public = {each.metadata.name for each in _readable(stored, NODE) if is_public(each)}
+        self._were_public = {each.metadata.name for each in readable(stored, NODE) if is_public(each)}
         self._places = new_nodes(data, self.nodes, pods, self._were_public, self._restore.request.to_node)
 
     def _add_claim(self, namespace: str, volume: storage.PersistentVolume) -> None:
@@ -250,7 +254,8 @@ class Relocation:
                     f"Warning: the backup lacks {paths}: {name} gets what node {move.node} has there"
                 )
             return
-        command = "orchestra snapshot restore-volumes BACKUP"
+        uses_setting = self._restore.request.uses_setting
+        command = "orchestra backup restore" if uses_setting else "orchestra snapshot restore-volumes BACKUP"
         if move.awaited:
             todo = f"it also needs {', '.join(move.awaited)}, which `{command}` restores"
         elif move.node:
@@ -267,7 +272,7 @@ class Relocation:
         kinds: tuple[Kind, ...] = (*WORKLOAD_KINDS, CONFIG_MAP)
         # With --to-namespace, the objects there that mount the original path are left alone.
         self._plans = {saved: plan for saved, plan in self._plans.items() if plan.lost_nodes}
-        old = [each for kind in kinds for each in await _list(self._restore, kind)]
+        old = [each for kind in kinds for each in await _list(self._restore.client, kind)]
         new = copy.deepcopy(old)
         self.relocate(new, only_restored=only_restored)
         changed = [after for before, after in zip(old, new, strict=True) if after != before]

@@ -18,6 +18,7 @@ import { ConfirmLink, SignIn } from "./views/sign-in.js";
  * @type {Map<string, () => Promise<() => Child>>}
  */
 const VIEWS = new Map([
+  ["backups", async () => (await import("./views/backups.js")).BackupsView],
   ["create", async () => (await import("./views/create.js")).CreateView],
   ["exposure", async () => (await import("./views/exposure.js")).ExposureView],
   ["helm", async () => (await import("./views/helm.js")).HelmView],

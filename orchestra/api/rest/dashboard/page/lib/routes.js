@@ -1,7 +1,7 @@
 /**
  * The page's own addresses, which stand after the "#", so that any of them can be bookmarked or shared.
  *
- *   #/  #/history  #/kinds  #/mesh  #/exposure
+ *   #/  #/history  #/kinds  #/mesh  #/exposure  #/backups
  *   #/create  #/create/compose  #/create/manifests
  *   #/helm  #/helm/NAMESPACE/NAME
  *   #/list/GROUP/KIND

@@ -118,6 +118,9 @@ function sections(mayHere, mayEverywhere) {
     if (title === "Workloads" && mayHere("list", "", "secrets")) {
       entries.push(entry(href(["helm"]), "Helm releases", view === "helm"));
     }
+    if (title === "Data" && mayEverywhere("list", "orchestra.dev", "members")) {
+      entries.push(entry(href(["backups"]), "Backups", view === "backups"));
+    }
     if (title === "Network" && mayEverywhere("list", "", "nodes")) {
       entries.push(entry(href(["exposure"]), "Exposure", view === "exposure"));
       entries.push(entry(href(["mesh"]), "Mesh", view === "mesh"));

@@ -1,0 +1,134 @@
+"""Finds a cluster's backups in its destination, including those from before it was restored or rebuilt."""
+
+import asyncio
+import time
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+
+from orchestra.base.errors import OrchestraError
+from orchestra.base.restic.keys import Password
+from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.job import Traffic
+from orchestra.master.backups.ledger.problems import time_text
+from orchestra.master.backups.plan import Backup, backups_among
+from orchestra.master.backups.recovery import series
+from orchestra.master.backups.recovery.job import RecoveryJob
+from orchestra.master.backups.recovery.series import Identity
+from orchestra.master.backups.restic import layout
+from orchestra.master.backups.restic.repository import Repository
+from orchestra.master.backups.restoring import history
+from orchestra.master.backups.restoring.files import BackupSecrets, LocalBackup, OpenBackups
+from orchestra.master.backups.restoring.history import History, SourceName, Version
+from orchestra.master.backups.restoring.request import Restore
+from orchestra.master.backups.stored_objects import StoredObjects
+from orchestra.objects.kinds import NAMESPACE
+from orchestra.pb import core
+from orchestra.pb.ledger_v1_pb2 import Ledger
+from orchestra.pb.trust_v1_pb2 import Keyring
+from orchestra.store.replication.backups.backup import store_in_backup
+
+_SYSTEM = "kube-system"
+
+
+def _identity(namespace: core.Namespace | None) -> Identity:
+    metadata = (namespace or core.Namespace()).metadata
+    return Identity(metadata.uid, metadata.creationTimestamp.seconds)
+
+
+class Catalog:
+    """The backups that one job may use. Call `load` first. The methods raise OrchestraError."""
+
+    def __init__(
+        self, job: RecoveryJob, restore: Restore, destination: BackupDestination, files: AsyncExitStack
+    ) -> None:
+        self._job = job
+        self.restore = restore
+        self.destination = destination
+        self._password = Password(job.password)
+        self._opened = OpenBackups(job.location, files)
+        # The series whose Secrets this master's keys do not decrypt.
+        self._unrelated: set[str] = set()
+        # Why each of the destination's other series is not used.
+        self._unused: dict[str, str] = {}
+        # Oldest first.
+        self.backups: list[Backup] = []
+        self.histories: dict[SourceName, History] = {}
+
+    async def load(self) -> None:
+        selection = self._job.request.selection
+        own = _identity(await self.restore.client.get(NAMESPACE, "", _SYSTEM))
+        found = series.by_series(backups_among(await self.destination.sizes()))
+        wanted = selection.series or self._job.ledger.series
+        used = {wanted: found.pop(wanted)} if wanted in found else {}
+        ledgers = [self._job.ledger] if self._job.ledger.series in used else []
+        if used and not ledgers:
+            ledgers.append((await self._read_series(used[wanted], own))[0])
+        for name, backups in found.items():
+            if selection.series or not series.has_ended_before(backups, used.values()):
+                self._unused[name] = f"last backup {time_text(backups[-1].taken)}"
+                continue
+            try:
+                ledger, theirs = await self._read_series(backups, own)
+            except OrchestraError as error:
+                self._unused[name] = str(error)
+                continue
+            if series.is_predecessor(backups, theirs, own):
+                used[name] = backups
+                ledgers.append(ledger)
+            else:
+                self._unused[name] = f"last backup {time_text(backups[-1].taken)}"
+        for ledger in ledgers:
+            await history.complete(
+                ledger, used[ledger.series], self.destination, self.restore.reporter, selection.at
+            )
+        self.backups = sorted(each for backups in used.values() for each in backups)
+        self.histories = history.histories(ledgers, int(time.time()), own.born)
+        if not self.backups:
+            which = f"of the series {selection.series}" if selection.series else "of this cluster"
+            raise OrchestraError(
+                f"{self._job.location} has no backups {which}. {self.other_series()}".strip()
+            )
+
+    async def _read_series(self, backups: Sequence[Backup], own: Identity) -> tuple[Ledger, Identity]:
+        newest = backups[-1]
+        store = await asyncio.to_thread(store_in_backup, (await self.open(newest)).file)
+        theirs = _identity(StoredObjects(store, Keyring()).get(NAMESPACE, "", _SYSTEM))
+        if theirs.uid != own.uid:
+            self._unrelated.add(newest.series)
+        return history.ledger_in(store, newest.series), theirs
+
+    def other_series(self) -> str:
+        """Returns a sentence on the series that are not used, or ""."""
+        others = ", ".join(f"{name} ({why})" for name, why in self._unused.items())
+        return f"--series chooses the backups of another cluster: {others}" if others else ""
+
+    def until(self, at: int) -> list[Backup]:
+        """Returns the backups up to a time, of which there is at least one. 0 stands for all."""
+        backups = [each for each in self.backups if not at or each.taken <= at]
+        if not backups:
+            raise OrchestraError(f"the oldest backup is of {time_text(self.backups[0].taken)}, after --at")
+        return backups
+
+    def announce(self, title: str, version: Version) -> None:
+        """Tells the user which backup a source comes from, and of any that may be the better choice."""
+        reporter = self.restore.reporter
+        backup = version.backup
+        whose = "" if backup.series == self._job.ledger.series else f" (series {backup.series})"
+        reporter.hint(f"{title}: using the backup of {time_text(backup.taken)}{whose}")
+        if version.is_emptied:
+            reporter.warn(f"Warning: {title} had lost most of its data by then")
+        versions = self.histories[history.name_of(version.saved)].versions
+        earlier = [each for each in versions if each.backup < backup and each.is_good]
+        for each in [each for each in earlier if each.saved != version.saved][-1:]:
+            if each.size > version.size and not self._job.request.selection.at:
+                reporter.hint(
+                    f"{title} was created again, and --at={time_text(each.backup.taken)} has it from before"
+                )
+
+    def repository_of(self, version: Version) -> Repository:
+        path = layout.volume_repository(version.backup.series, version.saved)
+        return Repository(self.destination, path, self._password, Traffic())
+
+    async def open(self, backup: Backup) -> LocalBackup:
+        key_file = "" if backup.series in self._unrelated else str(self._job.key_file)
+        return await self._opened.get(backup.name, BackupSecrets(self._job.password, key_file))

@@ -1,0 +1,95 @@
+"""Restores whole volumes and folders, and the objects of what was deleted."""
+
+from collections.abc import Iterable, Mapping
+
+from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.plan import Backup
+from orchestra.master.backups.recovery import names, parts
+from orchestra.master.backups.recovery.catalog import Catalog
+from orchestra.master.backups.recovery.names import Contents, Subject, Subjects
+from orchestra.master.backups.recovery.selection import Found, live_subjects, look_up
+from orchestra.master.backups.restoring.history import SourceName, Version
+from orchestra.master.backups.restoring.namespaces import Part, restore_namespace
+from orchestra.master.backups.restoring.sources import SavedSources
+from orchestra.master.backups.restoring.volumes import restore_volumes, stored_objects
+from orchestra.pb.recovery_v1_pb2 import Selection
+
+
+async def restore_selection(catalog: Catalog, selection: Selection) -> int:
+    """Returns the exit code. Raises: OrchestraError."""
+    live = await live_subjects(catalog)
+    if not selection.name:
+        return await _restore_lost(catalog, selection, live)
+    restore = catalog.restore
+    found = await look_up(catalog, selection, live)
+    subject = names.only_one(found.matches, selection.name, found.titles)
+    versions = _versions(catalog, found.matches[subject].sources, selection.at)
+    for name in sorted(found.matches[subject].sources.keys() - versions.keys()):
+        restore.reporter.warn(
+            f"Warning: {found.titles[name]} has no backup from that time, and stays as it is"
+        )
+    _announce(catalog, versions, found.titles)
+    namespace = restore.request.to_namespace or subject.namespace
+    running = live.get(_moved(subject, namespace), Contents()).workloads
+    saved_workloads = found.saved.get(subject, Contents()).workloads
+    if saved_workloads and not running:
+        return await _restore_deleted(catalog, found, subject, versions)
+    named = [each.saved for each in versions.values()]
+    if all(each.type == "dump" for each in named):
+        advice = (
+            f": `orchestra backup restore {subject} dump --output FILE` fetches its dump" if named else ""
+        )
+        raise OrchestraError(f"no backup has a volume or a folder of {subject}{advice}")
+    sources = await _sources(catalog, max(each.backup for each in versions.values()), versions)
+    code = await restore_volumes(restore, sources, named)
+    for each in sorted(saved_workloads):
+        if _moved(each, namespace) not in live:
+            restore.reporter.hint(f"`orchestra backup restore {each}` also brings back that deleted workload")
+    return code
+
+
+def _moved(subject: Subject, namespace: str) -> Subject:
+    return Subject(subject.kind, namespace, namespace if subject.kind == names.NAMESPACE else subject.name)
+
+
+def _versions(catalog: Catalog, sources: Iterable[SourceName], at: int) -> dict[SourceName, Version]:
+    chosen = {name: catalog.histories[name].choose(at) for name in sorted(sources)}
+    return {name: version for name, version in chosen.items() if version is not None}
+
+
+def _announce(
+    catalog: Catalog, versions: Mapping[SourceName, Version], titles: Mapping[SourceName, str]
+) -> None:
+    for name, version in versions.items():
+        if version.saved.type != "dump":
+            catalog.announce(titles[name], version)
+
+
+async def _sources(catalog: Catalog, backup: Backup, versions: Mapping[SourceName, Version]) -> SavedSources:
+    """Returns the sources of `backup`, with these versions in place of its own."""
+    sources = SavedSources(catalog.restore, await catalog.open(backup))
+    for version in versions.values():
+        sources.take_from(await catalog.open(version.backup), version.saved)
+    return sources
+
+
+async def _restore_deleted(
+    catalog: Catalog, found: Found, subject: Subject, versions: Mapping[SourceName, Version]
+) -> int:
+    sources = await _sources(catalog, found.backup, versions)
+    stored = await stored_objects(sources.backup, with_secrets=True)
+    claims = [
+        catalog.histories[name].title for name in found.saved[subject].sources if name in catalog.histories
+    ]
+    claims += [name.claim for name in found.saved[subject].sources]
+    uids = parts.uids_of(subject, stored.in_namespace(subject.namespace), claims)
+    part = Part(uids, [each.saved for each in versions.values()])
+    return await restore_namespace(catalog.restore, sources, subject.namespace, part)
+
+
+async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:
+    # A claim that a workload still names counts, even if it was deleted long ago.
+    used = {name for contents in live.values() for name in contents.sources}
+    versions = _versions(catalog, used & catalog.histories.keys(), selection.at)
+    sources = await _sources(catalog, catalog.until(selection.at)[-1], versions)
+    return await restore_volumes(catalog.restore, sources, ())

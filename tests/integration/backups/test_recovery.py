@@ -1,0 +1,100 @@
+"""`orchestra backup list` and `backup restore`, with the cluster's own setting."""
+
+import json
+import os
+
+import pytest
+import pytest_asyncio
+
+from orchestra.objects.kinds import POD
+from tests.integration.backups.restic_clusters import PASSWORD
+from tests.integration.compose.site import open_site
+from tests.needs import needs, needs_root
+
+pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_root, needs("nft", "busybox", "restic")]
+
+PHOTOS = """
+services:
+  web_ui:
+    image: busybox
+    restart: always
+    stop_grace_period: 1s
+    command: [sleep, "999"]
+    volumes: ["./uploads:/srv/uploads"]
+  db:
+    image: busybox
+    restart: always
+    stop_grace_period: 1s
+    command: [sh, -c, 'exec sleep 999 3>>/data/log']
+    volumes: ["db_data:/data"]
+    labels: {orchestra.dev/backup-command: echo dumped}
+volumes: {db_data: {}}
+"""
+
+
+async def enable(project, root):
+    (root / "password").write_text(PASSWORD)
+    flags = f"--password-file {root}/password '--schedule=@every 480000h'"
+    await project.type(f"backup enable {root}/backups {flags}")
+
+
+async def shell(project, service, script):
+    return (await project.type(f"compose exec -T {service} sh -c '{script}'")).out
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="module")
+async def site(tmp_path_factory):
+    async with open_site(tmp_path_factory.mktemp("site"), nodes=1) as opened:
+        yield opened
+
+
+async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
+    photos = site.project("photos", PHOTOS, {"uploads/albums/a.jpg": "first", "uploads/albums/b.jpg": "b"})
+    albums = photos.path / "uploads/albums"
+    await photos.type("compose up -d")
+    await shell(photos, "db", "mkdir /data/tables; echo precious rows >/data/tables/rows")
+    assert "backups are off" in (await photos.type("backup list", code=1)).err
+    await enable(photos, tmp_path)
+    (albums / "a.jpg").write_text("second")
+    (albums / "b.jpg").unlink()
+    await photos.type("backup now")
+    items = json.loads((await photos.type("backup list photos -o json")).out)["items"]
+    assert sorted(each["title"] for each in items) == ["./uploads", "db_data", "service/db"]
+    first = items[0]["backups"][0]["taken"]
+
+    # Single files, while the pods run.
+    pods = {each.metadata.uid for each in (await site.client.list(POD, "photos")).items}
+    assert (await photos.type("backup list photos albums/a.jpg")).out.count("albums/a.jpg") == 2
+    assert "albums/b.jpg" in (await photos.type(f"backup list web_ui /srv/uploads/albums --at {first}")).out
+    await photos.type(f"backup restore photos albums --at {first} --output {tmp_path}")
+    assert sorted(os.listdir(tmp_path / "albums")) == ["a.jpg", "b.jpg"]
+    assert (await photos.type("backup restore db dump --output -")).out == "dumped\n"
+    assert first in (await photos.type("backup restore photos albums/b.jpg")).err
+    await photos.type(f"backup restore photos albums/a.jpg --at {first}")
+    assert [each.read_text() for each in sorted(albums.iterdir())] == ["first", "second", "b"]
+    await shell(photos, "db", "rm -r /data/tables")
+    await photos.type("backup restore db_data tables/rows")
+    assert await shell(photos, "db", "cat /data/tables/rows; ls -A /data") == "precious rows\nlog\ntables\n"
+    assert "log is in use by sleep" in (await photos.type("backup restore db log", code=1)).err
+    assert {each.metadata.uid for each in (await site.client.list(POD, "photos")).items} == pods
+
+    # The volume starts afresh, and a backup saves it empty.
+    await photos.type("compose down -v")
+    await photos.type("compose up -d")
+    await photos.type("backup now")
+    for command in (
+        "backup restore",
+        f"snapshot restore-volumes {tmp_path}/backups --password-file {tmp_path}/password",
+    ):
+        assert "claim photos/db-data: it was created again" in (await photos.type(command, code=1)).err
+    await photos.type("backup restore db")
+    await photos.type("compose up -d")
+    assert await shell(photos, "db", "cat /data/tables/rows") == "precious rows\n"
+    assert (await photos.type("backup restore")).out.count("keeps the data") == 2
+
+    await photos.type("backup now")
+    await photos.type("compose down -v")
+    await photos.type("backup now")
+    await photos.type("backup restore photos")
+    await photos.type("compose up -d")
+    assert await shell(photos, "db", "cat /data/tables/rows") == "precious rows\n"
