@@ -1,0 +1,141 @@
+"""An operator who types the manual's commands, follows the advice of `status`, and knows every row."""
+
+import asyncio
+import copy
+import itertools
+import re
+import shutil
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects import volumes
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.pods.readiness import is_ready
+from tests.integration.access.secure_master import typed
+from tests.integration.clusters import PATIENT_COMMAND
+from tests.integration.year.applications import REPLICATED_CLASS, applications
+from tests.waiting import until
+
+NODES = ("n1", "n2")
+
+
+class Operator:
+    def __init__(self, site, line):
+        self.site = site
+        self.line = line
+        self.applications = applications()
+        self.desk = site.project("desk", "", {"class.yaml": REPLICATED_CLASS, "password": "correct horse\n"})
+        self._marks = itertools.count(1)
+
+    def folder(self, application):
+        """Writes an application's files, as a checkout from Git does."""
+        files = application.files()
+        return self.site.project(application.name, files.pop("compose.yaml", ""), files)
+
+    async def deploy(self, application, code=0):
+        return await self.folder(application).type(application.deploy_command, code=code)
+
+    async def deploy_all(self):
+        await self.desk.type("apply -f class.yaml")
+        for application in self.applications:
+            await self.deploy(application)
+
+    async def enable_backups(self):
+        await self.desk.type(f"backup enable {self.line.where.words} --password-file=password")
+
+    async def back_up(self):
+        await self.desk.type("backup now")
+        self.note_backup()
+
+    def note_backup(self):
+        for application in self.applications:
+            application.saved = copy.deepcopy(application.rows)
+
+    async def status(self):
+        code, out, err = await typed(f"{PATIENT_COMMAND} status")
+        return code, out + err
+
+    async def running(self, application):
+        """Returns the ready pods, by the number of the replica."""
+        pods = (await self.site.client.list(POD, application.name)).items
+        return {
+            int(pod.metadata.name.removeprefix("db-")): pod
+            for pod in pods
+            if re.fullmatch(r"db-\d", pod.metadata.name)
+            and is_ready(pod)
+            and not pod.metadata.HasField("deletionTimestamp")
+        }
+
+    async def shell(self, application, replica, script):
+        code, out, err = await typed(f"exec -n {application.name} db-{replica} -- sh -c '{script}'")
+        if code:
+            raise OrchestraError(err)
+        return out
+
+    async def rows_in(self, application, replica):
+        """Waits until a replica runs in the current version, and returns its rows."""
+        script = "echo $VERSION; cat /data/rows"
+        seen = await until(
+            lambda: self.shell(application, replica, script),
+            lambda text: text.split()[0] == str(application.version),
+            what=f"{application.name}/db-{replica}",
+            retry_on=OrchestraError,
+        )
+        return seen.split()[1:]
+
+    async def check_and_write(self):
+        """Checks that every database has exactly its rows, and adds one."""
+
+        async def visit(application, replica):
+            expected = application.rows.setdefault(replica, [])
+            assert await self.rows_in(application, replica) == expected, f"{application.name}/db-{replica}"
+            mark = f"row{next(self._marks)}"
+            await self.shell(application, replica, f"echo {mark} >>/data/rows && sync /data/rows")
+            expected.append(mark)
+
+        await asyncio.gather(
+            *(visit(each, replica) for each in self.applications for replica in range(each.replicas))
+        )
+
+    async def places(self, application):
+        """Returns the node with the data of each replica, also of one that is scaled away."""
+        found = {replica: pod.spec.nodeName for replica, pod in (await self.running(application)).items()}
+        for volume in (await self.site.client.list(PERSISTENT_VOLUME)).items:
+            claim = volume.spec.claimRef
+            if claim.namespace == application.name and claim.name.startswith("rows-db-"):
+                found[int(claim.name.removeprefix("rows-db-"))] = volumes.node_of(volume)
+        return found
+
+    def disk(self, name):
+        return self.site.cluster.data_dir / name
+
+    async def switch_off(self, name):
+        cluster = self.site.cluster
+        member = (cluster.agents | cluster.masters)[name]
+        cluster.kill_machine(member)
+        await member.process.wait()
+
+    async def switch_on(self, name):
+        cluster = self.site.cluster
+        await cluster.restart((cluster.agents | cluster.masters)[name])
+
+    async def wait_for_nodes(self):
+        await until(
+            lambda: self.site.client.list(NODE),
+            lambda nodes: {each.metadata.name for each in nodes.items if is_ready(each)} == set(NODES),
+            retry_on=OrchestraError,
+        )
+
+    def wipe(self, name, but=""):
+        for path in self.disk(name).iterdir():
+            if path.name != but:
+                shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+
+    async def follow_advice(self, waiting):
+        """Runs the restore that `status` advises first for each of these applications."""
+        for application in waiting:
+            pattern = rf"`orchestra ((?:backup|volume) restore [^`]*-n {application.name}\b[^`]*)`"
+            code, text = await until(self.status, lambda said, pattern=pattern: re.search(pattern, said[1]))
+            print(text)
+            assert code != 0
+            for command in dict.fromkeys(re.findall(pattern, text)):
+                await self.desk.type(command)

@@ -1,0 +1,205 @@
+"""An operator's year, in a seeded random order.
+
+After each event, every database must have exactly the rows that were written to it. Only a destroyed disk
+takes it back to its last backup. So an application that has started on empty data fails the test, whatever
+`status` says. `ORCHESTRA_TEST_SEEDS=2..9` tries other years.
+"""
+
+import asyncio
+import contextlib
+import random
+import shutil
+
+import pytest
+
+from tests.images import busybox
+from tests.integration.backups.bad_line import bad_line
+from tests.integration.backups.conftest import bucket  # noqa: F401
+from tests.integration.compose.site import open_site
+from tests.integration.year.applications import IMAGE_WITH_VOLUME
+from tests.integration.year.owner import NODES, Operator
+from tests.needs import needs, needs_root
+from tests.seeds import seeds
+from tests.waiting import until
+
+pytestmark = [needs_root, needs("nft", "busybox")]
+
+
+def choose(operator, rng, is_suitable=lambda _: True):
+    return rng.choice([each for each in operator.applications if is_suitable(each)])
+
+
+def roll_back(application, replicas):
+    for replica in replicas:
+        application.rows[replica] = list(application.saved.get(replica, []))
+
+
+async def update(operator, rng):
+    for application in rng.sample(operator.applications, 3):
+        application.version += 1
+        await operator.deploy(application)
+
+
+async def scale(operator, rng):
+    application = choose(operator, rng, lambda each: each.can_scale)
+    application.replicas = 3 - application.replicas
+    await operator.deploy(application)
+    await until(lambda: operator.running(application), lambda pods: len(pods) == application.replicas)
+    if application.replicas == 2:
+        # A backup must know a volume before its disk may be destroyed.
+        await operator.check_and_write()
+        await operator.back_up()
+
+
+async def drain(operator, rng):
+    node = rng.choice(NODES)
+    await operator.desk.type(f"drain {node} --ignore-daemonsets --wait-for-replacements=false")
+    await operator.switch_off(node)
+    queue = operator.applications[-1]
+    assert await operator.rows_in(queue, 0) == queue.rows[0]
+    await operator.switch_on(node)
+    await operator.desk.type(f"uncordon {node}")
+
+
+async def new_card(operator, rng):
+    node = rng.choice(NODES)
+    lost = {}
+    for application in operator.applications:
+        if replicas := [
+            each for each, place in (await operator.places(application)).items() if place == node
+        ]:
+            lost[application.name] = replicas
+    waiting = [each for each in operator.applications if each.name in lost]
+    queue = operator.applications[-1]
+    (other,) = set(NODES) - {node}
+
+    def replica_is_current():
+        return any(file.read_text().split() == queue.rows[0] for file in operator.disk(other).rglob("rows"))
+
+    await until(replica_is_current, retry_on=OSError)
+    await operator.switch_off(node)
+    operator.wipe(node)
+    for application in waiting:
+        if application.has_folder:
+            shutil.rmtree(operator.folder(application).path)
+        if application is not queue:
+            roll_back(application, lost[application.name])
+    await operator.desk.type(f"revoke node/{node}")
+    await operator.switch_on(node)
+    await operator.wait_for_nodes()
+    await operator.follow_advice(waiting)
+
+
+async def down_and_up(operator, rng):
+    application = choose(operator, rng, lambda each: each.mount)
+    await operator.folder(application).type("compose down")
+    if rng.random() < 0.5:
+        await operator.back_up()
+    await operator.deploy(application)
+
+
+async def fresh_clone(operator, rng):
+    application = choose(operator, rng, lambda each: each.has_folder)
+    await operator.folder(application).type("compose down")
+    await operator.back_up()
+    shutil.rmtree(operator.folder(application).path)
+    operator.folder(application).write("data/.gitkeep", "")
+    assert "backup restore" in (await operator.deploy(application, code=1)).err
+    await operator.desk.type(f"backup restore {application.name}")
+    await operator.deploy(application)
+
+
+async def mistaken_deletion(operator, rng):
+    application = choose(operator, rng, lambda each: each.mount.startswith("rows:"))
+    await operator.back_up()
+    await operator.folder(application).type("compose down -v")
+    await operator.deploy(application)
+    assert await operator.rows_in(application, 0) == []
+    assert "rows" in (await operator.desk.type("backup restore", code=1)).err
+    await operator.desk.type(f"backup restore {application.name}")
+
+
+async def deleted_file(operator, rng):
+    application = choose(operator, rng, lambda each: len(each.rows) == 1)
+    await operator.back_up()
+    await operator.shell(application, 0, "rm /data/rows")
+    await operator.desk.type(f"backup restore {application.name} rows")
+
+
+async def bucket_outage(operator, rng):
+    line = operator.line
+    line.plan_outage(after_bytes=rng.randrange(50_000), seconds=3600)
+    backup = asyncio.create_task(operator.back_up())
+    try:
+        await until(lambda: len(line.faults) >= 3 or backup.done())
+        assert not backup.done()
+        line.end_outage()
+        await backup
+    finally:
+        backup.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await backup
+    line.faults.clear()
+
+
+async def rebuild_from_files(operator, rng):
+    """The cluster is installed anew. Either the disks keep their data, or only the bucket has any."""
+    has_disks = rng.random() < 0.5
+    for name in ("m1", *NODES):
+        await operator.switch_off(name)
+        operator.wipe(name, but="volumes" if has_disks else "")
+    if not has_disks:
+        for application in operator.applications:
+            shutil.rmtree(operator.folder(application).path)
+            roll_back(application, application.rows)
+    for name in ("m1", *NODES):
+        await operator.switch_on(name)
+    await operator.wait_for_nodes()
+    if has_disks:
+        await operator.deploy_all()
+        await operator.check_and_write()
+        await operator.enable_backups()
+    else:
+        await operator.enable_backups()
+        await operator.deploy_all()
+        for application in operator.applications:
+            await operator.desk.type(f"backup restore {application.name}")
+    await operator.check_and_write()
+    await operator.back_up()
+
+
+EVENTS = [
+    update,
+    scale,
+    drain,
+    new_card,
+    down_and_up,
+    fresh_clone,
+    mistaken_deletion,
+    deleted_file,
+    bucket_outage,
+    rebuild_from_files,
+]
+
+
+@pytest.mark.parametrize(
+    "rounds", [1, pytest.param(5, marks=[pytest.mark.exhaustive, pytest.mark.timeout(3600)])]
+)
+@pytest.mark.parametrize("seed", seeds())
+async def test_no_row_is_lost_in_a_year(seed, rounds, bucket, tmp_path):  # noqa: F811
+    rng = random.Random(seed)
+    events = rng.sample(EVENTS * rounds, len(EVENTS) * rounds)
+    async with bad_line(bucket) as line, open_site(tmp_path, nodes=len(NODES)) as site:
+        site.registry.push(f"library/{IMAGE_WITH_VOLUME}:latest", [busybox()], {"Volumes": {"/data": {}}})
+        operator = Operator(site, line)
+        await operator.deploy_all()
+        await operator.check_and_write()
+        await operator.enable_backups()
+        operator.note_backup()
+        for number, event in enumerate(events):
+            await operator.check_and_write()
+            print(f"\n# {number + 1}: {event.__name__}")
+            await event(operator, rng)
+        await operator.check_and_write()
+        await operator.back_up()
+        await until(operator.status, lambda said: said[0] == 0)
