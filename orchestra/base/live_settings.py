@@ -11,11 +11,15 @@ class LiveSettings(Generic[T]):
     """The current settings, and the callbacks that apply them.
 
     `flags` returns the flags from which the current settings were made, as texts without secrets.
+    `portable_flags` returns those that are set and suit another machine, as a file for --config.
     """
 
-    def __init__(self, value: T, flags: Callable[[], dict[str, str]] = dict) -> None:
+    def __init__(
+        self, value: T, flags: Callable[[], dict[str, str]] = dict, portable_flags: Callable[[], str] = str
+    ) -> None:
         self.value = value
         self.flags = flags
+        self.portable_flags = portable_flags
         self._subscribers: list[Callable[[T], None]] = []
 
     def set(self, value: T) -> None:

@@ -42,6 +42,7 @@ COMMON_FLAGS: Final = {
     "fleet add": "roles filename fix dry-run",
     "fleet upgrade": "to drain dry-run",
     "sign-in enable": "issuer client-id client-secret-file username-claim groups-claim",
+    "backup enable": "password-file s3-endpoint s3-credentials-file schedule dry-run yes",
     "snapshot restore": "data-dir at password-file key-file name initial-cluster",
     "snapshot restore-namespace": "at to-namespace overwrite password-file key-file",
     "snapshot restore-volumes": "at to-namespace storage-class password-file key-file",

@@ -77,6 +77,10 @@ class Project:
     warnings: tuple[Problem, ...] = ()
     # For each absolute path in the model that was written as a relative path or with `~`: that text.
     relative_paths: Mapping[str, str] = field(default_factory=dict, repr=False)
+    # The files that loading has read, by absolute path. "-" is standard input.
+    contents: Mapping[str, bytes] = field(default_factory=dict, repr=False, compare=False)
+    # The absolute paths of all env_files, secrets and configs, also those of disabled services.
+    named_files: tuple[str, ...] = field(default=(), repr=False, compare=False)
     # Where each value of the model was written. Use `locate`.
     locations: Mapping[KeyPath, Location] = field(default_factory=dict, repr=False, compare=False)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.copy_streams import run_commands, stream_command
+from orchestra.api.grpc.copy_streams import current_node, run_commands, stream_command
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.pod_streams import PodStreams, session_of_node
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
@@ -250,15 +250,13 @@ class BackupsService:
         from orchestra.api.grpc import folder_copies
         from orchestra.api.grpc.mounted_storage import copies
 
-        folder = request.host_folder
-        if request.HasField("host_folder") and not folder.nfs_server:
-            return folder_copies.restore(hub, self.objects, folder, verb, data, force=request.force)
-        volume = None if folder.nfs_server else await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
-        if volume is None or request.restores_folder:
-            target = copies.storage_of(volume or folder)
-            return copies.restore(
-                hub, self.objects, target, CopyCommand(verb=verb), data, force=request.force
+        if request.claim or request.host_folder.nfs_server:
+            return copies.restore(hub, self.objects, request, CopyCommand(verb=verb), data)
+        if request.HasField("host_folder"):
+            return folder_copies.restore(
+                hub, self.objects, request.host_folder, verb, data, force=request.force
             )
+        volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         snapshot = _empty_snapshot(volume, request.snapshot)
         command = _copy_command(volume, verb, target=snapshot.folder)
         return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)
@@ -385,6 +383,15 @@ class BackupsService:
                     yield pb.ResticOutput(data=output)
                 else:
                     yield pb.ResticOutput(size=output.size, result=output)
+
+    async def CreateFiles(self, request: pb.CreateFilesRequest, context: Context) -> CopyResult | bytes:
+        if (hub := self._agents.hub) is None:
+            path = f"/{BACKUPS.full_name}/CreateFiles"
+            return await self._forwarding.unary(path, request.SerializeToString(), context)
+        if not request.files:
+            return CopyResult()
+        node = await current_node(hub, self.objects, request.node)
+        return await run_commands(hub, [(node, CopyCommand(files=request.files))])
 
     def _require_hub(self) -> "AgentHub":
         if (hub := self._agents.hub) is None:

@@ -9,9 +9,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Final
 
-from orchestra.api.requests.pod_streams import open_stream
+from orchestra.api.requests.pod_streams import open_stream, session_of_node
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.base.versions import release_of
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import streams_v1_pb2 as streams
@@ -41,6 +42,14 @@ async def run_commands(hub: "AgentHub", commands: Sequence[tuple[str, CopyComman
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return tasks[0].result()
+
+
+async def current_node(hub: "AgentHub", objects: ObjectStore, name: str) -> str:
+    """Returns the name of a connected node that knows the commands of 0.8.0. Raises: ApiError."""
+    session_of_node(hub, name)
+    if release_of((await objects.get(NODE, "", name)).status.nodeInfo.kubeletVersion) < (0, 8):
+        raise BadRequest(f'the agent of node "{name}" is too old for this: upgrade it')
+    return name
 
 
 async def run_with_claims_limit(

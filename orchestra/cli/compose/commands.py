@@ -338,6 +338,14 @@ _SUBCOMMANDS: Final = (
         "orchestra compose manifests | kubectl apply -f -",
     ),
     subcommand(
+        "files",
+        "control.saved_files",
+        "Write the Compose files, .env and env_files of the project's last `up` into a new folder.",
+        (),
+        "orchestra compose -p photos files ./photos",
+        usage="FOLDER",
+    ),
+    subcommand(
         "ls",
         "listing",
         "List the Compose projects of the cluster.",

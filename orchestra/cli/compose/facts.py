@@ -39,6 +39,7 @@ async def read_target(deployed: DeployedProject) -> Target:
     )
     domain = default_range.metadata.annotations.get(ranges.DOMAIN, "") if default_range else ""
     return Target(
+        keeps_files=True,
         namespace=deployed.namespace,
         nodes=nodes,
         local_nodes=find_local_nodes(nodes),

@@ -32,6 +32,11 @@ _JOIN_FLAGS = ("join", "token")
 _SECRET_FLAGS = (*_JOIN_FLAGS, "etcd-user")
 # /flagz hides the values of these. The last two are commands, whose arguments may be secrets.
 _CLASSIFIED_FLAGS = (*_SECRET_FLAGS, "node-provider", "reboot-command")
+# These describe one machine, or how it has joined.
+_LOCAL_FLAGS = (
+    "config", "name", "data-dir", "listen", "advertise", "follow-address", "peer-listen", "initial-cluster",
+    "initial-cluster-token", "learner", "key-file", "with-parent", "v", *_JOIN_FLAGS,
+)  # fmt: skip
 # The flags that a configuration file must not have, with the reason.
 FORBIDDEN_KEYS = {
     "config": "a configuration file cannot name another one",
@@ -64,6 +69,21 @@ class MergedFlags(NamedTuple):
     def shown(self, flags: Iterable[Flag]) -> dict[str, str]:
         """Returns the values as texts for /flagz, without secrets."""
         return {flag.name: _shown(flag, self.value(flag.name)) for flag in flags}
+
+    def portable(self, flags: Iterable[Flag]) -> str:
+        """Returns the flags that are set, and are not local, as a configuration file without secrets."""
+        lines = []
+        for flag in (each for each in flags if each.name not in _LOCAL_FLAGS):
+            value = self.value(flag.name)
+            # A reload changes values, but not `origins`.
+            if flag.name not in self.origins and value == flag.default_value:
+                continue
+            text = json.dumps(
+                f"{value:.9f}".rstrip("0").rstrip(".") + "s" if flag.type == "duration" else value
+            )
+            is_secret = flag.name in _CLASSIFIED_FLAGS or re.search(r"://.*[@?]", text)
+            lines.append(f"# {flag.name}: may have had a secret\n" if is_secret else f"{flag.name}: {text}\n")
+        return "".join(lines)
 
     def with_values_from(self, names: Iterable[str], other: "MergedFlags") -> "MergedFlags":
         """Returns a copy in which the named flags have the values from `other`."""

@@ -46,7 +46,9 @@ class DaemonConfiguration(Generic[T]):
             # The file may have a join string or passwords.
             private_paths.record(sources.path)
         self.live = LiveSettings(
-            self._settings(self._effective), lambda: self._effective.shown(sources.flags.values())
+            self._settings(self._effective),
+            lambda: self._effective.shown(sources.flags.values()),
+            lambda: self._effective.portable(sources.flags.values()),
         )
 
     @property

@@ -340,6 +340,7 @@ def _make_data_dir(
     """
     import tempfile
 
+    from orchestra.master import saved_flags
     from orchestra.security.access import backup_keys
     from orchestra.security.access.keyring import key_file
     from orchestra.store.persistence.disk import SystemDisk
@@ -368,6 +369,8 @@ def _make_data_dir(
         )
     if keys is not None:
         key_file.save_keys(data_dir / key_file.NAME, keys)
+    for file in saved_flags.write_files(saved_store, data_dir):
+        session.warn(f"The former master's flags are in {file}: check them, and start it with --config")
     return info
 
 

@@ -1,7 +1,7 @@
 """The methods of `Client` for the bulk data in a cluster backup: pushed images and volume contents."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 from typing import Any
 
@@ -9,7 +9,7 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.services import stub
 from orchestra.client.connection import Connection, Endpoint
 from orchestra.pb import backups_v1_pb2 as pb
-from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
+from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder, SmallFile
 
 
 def _backups(endpoint: Endpoint) -> Any:
@@ -99,6 +99,14 @@ class BackupCalls:
         async with aclosing(self._volume_call("PutVolume", target, chunks)) as answers:
             results: list[CopyResult] = [answer.result async for answer in answers]
         return results[-1]
+
+    async def create_files(self, node: str, files: Sequence[SmallFile]) -> list[str]:
+        """Creates the files that a node lacks, and returns their paths."""
+        request = pb.CreateFilesRequest(node=node, files=files)
+        answer: CopyResult = await self._connection.unary(
+            lambda endpoint: _backups(endpoint).CreateFiles, request, write=True, timeout=None
+        )
+        return list(answer.created)
 
     async def _volume_call(
         self, method: str, first: pb.VolumeInput, chunks: AsyncIterator[bytes]

@@ -155,6 +155,7 @@ class SyncClient(SyncObjectCalls):
     # calls/backups.py
     has_volume = blocking(Client.has_volume)
     has_folder = blocking(Client.has_folder)
+    create_files = blocking(Client.create_files)
     backup_items = iterating(Client.backup_items)
 
     # calls/images.py

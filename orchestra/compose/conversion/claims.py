@@ -25,6 +25,7 @@ from orchestra.compose.project import KeyPath, Project
 from orchestra.objects import kinds, names, volumes
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
+from orchestra.objects.volumes.project_files import FILES_LABEL
 from orchestra.pb import storage
 
 # On the claim of an anonymous volume: removing its service detaches it. See `compose/anonymous_volumes.py`.
@@ -223,7 +224,7 @@ def is_deletable_volume(claim: ApiObject, project: Project | None) -> bool:
     if claim.metadata.labels.get(DATA_LABEL) != VOLUME:
         return False
     identity = claim.metadata.annotations.get(IDENTITY, "")
-    if project is None or identity.startswith("anonymous:"):
+    if project is None or identity.startswith("anonymous:") or FILES_LABEL in claim.metadata.labels:
         return True
     matches = []
     for key, volume in project.model.get("volumes", {}).items():

@@ -6,6 +6,7 @@ from orchestra.compose.conversion.checks.own_names import check_own_names
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.containers import configure_container
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.saved_files import add_saved_files
 from orchestra.compose.conversion.docker_api.details import add_details
 from orchestra.compose.conversion.groups import group_services
 from orchestra.compose.conversion.labels import PROJECT_LABEL
@@ -70,6 +71,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
         assemble_pod(context, group)
         add_details(context, group)
     services = add_workloads(context, groups)
+    add_saved_files(context)
 
     _check_ownership(context)
     # After an error, validation would only report its consequences.

@@ -119,6 +119,8 @@ class Target:
     references: Mapping[str, str] = field(default_factory=dict)
     # By the reference in `ConvertedService.image`, or in a deployed container.
     images: Mapping[str, ImageFacts] = field(default_factory=dict)
+    # Whether the cluster gets a copy of the project's files, for backups.
+    keeps_files: bool = False
     cluster_domain: str = DEFAULT_DOMAIN
     # Random text for the names of new Secrets, so that a name reveals nothing about the content. It is not
     # stored: a Secret that the cluster already has keeps its name. It is required together with `existing`.

@@ -56,6 +56,8 @@ class LoadContext:
         self.unset_variables = set[str]()
         # The value for `Project.relative_paths`.
         self.relative_paths: dict[str, str] = {}
+        # The value for `Project.contents`.
+        self.contents: dict[str, bytes] = {}
 
     @property
     def warnings(self) -> tuple[Problem, ...]:
@@ -118,6 +120,7 @@ class LoadContext:
         except OSError as error:
             self.fail(named_at, f"cannot read {name}: {error.strerror or error}", key_path)
         self.count_against_limits(Location(name), characters=len(data))
+        self.contents[path] = data
         text = self._decode(data, name)
         if "\0" in text:
             line = text.count("\n", 0, text.index("\0")) + 1

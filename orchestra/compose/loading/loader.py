@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import cast
 
 from orchestra.compose.loading import selection
 from orchestra.compose.loading.composition import ComposeFile, Composer, parse_file
@@ -13,7 +14,7 @@ from orchestra.compose.loading.discovery import Discovery, discover, is_enabled
 from orchestra.compose.loading.interpolation import interpolate, lookup_in
 from orchestra.compose.loading.paths import drive_as_directory
 from orchestra.compose.loading.readers import Reader
-from orchestra.compose.loading.schema import decode
+from orchestra.compose.loading.schema import DecodedService, decode
 from orchestra.compose.loading.service_files import read_service_files
 from orchestra.compose.model import Model
 from orchestra.compose.project import Project
@@ -73,12 +74,22 @@ def load_project(
         environment={**environment, **composer.content_variables},
         profiles=tuple(profiles),
         relative_paths=context.relative_paths,
+        contents=context.contents,
+        named_files=_named_files(context, model),
         locations=locations,
     )
     project = _select_services(context, project, services)
     env_file_variables = read_service_files(context, model, environment, locations)
     context.raise_errors()
     return replace(project, env_file_variables=env_file_variables, warnings=context.warnings)
+
+
+def _named_files(context: LoadContext, model: Model) -> tuple[str, ...]:
+    services = (cast("DecodedService", each) for each in model["services"].values())
+    names = [file["path"] for service in services for file in service.get("env_file", ())]
+    definitions = (*model.get("secrets", {}).values(), *model.get("configs", {}).values())
+    names += [each["file"] for each in definitions if "file" in each]
+    return tuple(context.paths.absolute(name, context.paths.working_directory) for name in names)
 
 
 def _project_name(context: LoadContext, given: str | None, found: Discovery, files: list[ComposeFile]) -> str:

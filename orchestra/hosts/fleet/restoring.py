@@ -29,6 +29,8 @@ if [ "$(readlink "$link")" = "$data" ]; then
 elif [ ! -e "$data" ] || [ -z "$(ls -A "$data/")" ]; then
     ln -sfn "$data" "$link"
 fi"""
+# Prints the files that `snapshot restore` has written.
+_FLAGS_SCRIPT: Final = 'for file in "$1"/flags-of-*; do [ ! -e "$file" ] || tail -v -n +1 "$file"; done'
 _COPY_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >"$1"'
 
 
@@ -108,6 +110,9 @@ class FleetRestore:
             fleet.print_line(output.strip())
             if code:
                 raise OrchestraError("not all volumes are back: fix the errors above, and run this again")
+        data_dir = str(backup_host.desired_settings(MASTER)["data-dir"])
+        if flags := (await backup_host.shell.run(_FLAGS_SCRIPT, data_dir)).out.strip():
+            fleet.print_line(f"Put the former masters' flags under `master` in an inventory:\n{flags}")
         await backup_host.shell.run('rm -r "$1"', RESTORE_FOLDER)
 
 

@@ -20,6 +20,7 @@ from orchestra.master.leader.component_metrics.services import MetricsServices
 from orchestra.master.leader.maintenance import create_drainer, rebalancer, reboots_controller
 from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
+from orchestra.master.saved_flags import keep_saved
 from orchestra.master.settings import host_of
 from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.findings.missing_data import GoodBackup
@@ -60,6 +61,8 @@ class MasterServices:
         parts.save_history = self._history.save
         parts.metrics_sources.append(self._add_metrics)
         parts.supervisor.start("saved-history", self._history.run)
+        if parts.backend.members is not None:
+            parts.supervisor.start("saved-flags", partial(keep_saved, parts.backend.store, parts.live))
 
     def _start_standby(self, plane: ControlPlane, supervisor: Supervisor) -> None:
         plane.sign_in_provider = self._sign_in_provider

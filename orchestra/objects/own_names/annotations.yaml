@@ -957,6 +957,18 @@ sections:
       by: the masters
       means: The users whose permissions the pod's Docker socket has, and a signature. Clients cannot choose it.
       see: how-to/docker-socket.md#whose-permissions-the-socket-has
+    orchestra.dev/compose-files:
+      where: label of a Secret
+      by: "`orchestra compose`"
+      means: The Secret has a copy of the project's Compose files, `.env` and `env_file`s, for backups.
+      see: how-to/backups.md#choose-what-is-saved
+    orchestra.dev/compose-files-origin:
+      where: annotation of a Secret
+      by: "`orchestra compose`"
+      means: >-
+        The machine and the folder to which a restore returns those files. It is removed when anybody but a
+        `cluster-admin` writes the Secret.
+      see: how-to/restoring.md#compose-files
     orchestra.dev/compose-data:
       where: label of a PersistentVolumeClaim or ConfigMap
       by: "`orchestra compose`"

@@ -52,6 +52,9 @@ DOCKER_SOCKET_FILE = "docker.sock"
 DEPLOYERS = "orchestra.dev/deployers"
 # The field manager with which the command line and the dashboard deploy Compose projects.
 COMPOSE_FIELD_MANAGER = "orchestra-compose"
+# On the Secret with a Compose project's files: a `FilesOrigin` as JSON. A restore writes there with the
+# rights of an administrator, so the masters remove this annotation when anybody else writes the Secret.
+COMPOSE_FILES_ORIGIN = "orchestra.dev/compose-files-origin"
 # The node label with the revision of the Docker options that its agent knows. An agent refuses a pod with an
 # option that it does not know. The first revision has no label.
 OPTIONS_REVISION_LABEL = "orchestra.dev/docker-options-revision"

@@ -7,8 +7,11 @@ import pytest
 from orchestra.base.errors import Forbidden
 from orchestra.master.backups import encryption
 from orchestra.master.backups.enabling.record import read_record
-from orchestra.pb.ledger_v1_pb2 import BackupSetting
-from tests.integration.access.secure_master import files_with, secure_master, typed
+from orchestra.master.backups.progress import load_progress
+from orchestra.objects.volumes.project_files import FilesOrigin, origin_of, store_files
+from orchestra.pb import core
+from orchestra.pb.ledger_v1_pb2 import BackupSetting, ChooseRequest
+from tests.integration.access.secure_master import NO_CREDENTIALS, files_with, secure_master, typed
 from tests.integration.backups.restic_clusters import PASSWORD, Backups, remove_restic, site_of
 from tests.integration.backups.test_last_good import filled_claims
 from tests.integration.backups.test_scheduled import RARELY, listed
@@ -87,6 +90,40 @@ async def test_only_an_administrator_changes_the_setting(folder, tmp_path):
         with pytest.raises(Forbidden):
             await calls.disable()
         assert await read_record(master.backend.store) is None
+        with pytest.raises(Forbidden):
+            await calls.choose(ChooseRequest(names=["default"]))
+
+
+async def test_only_an_administrator_says_where_a_restore_writes_a_projects_files(tmp_path):
+    async with secure_master(tmp_path / "m1") as master:
+        secret = core.Secret(metadata={"name": "files", "namespace": "default"})
+        store_files(secret, [], FilesOrigin("/srv/shop", "n1", is_node=True))
+        stored = await master.client(NO_CREDENTIALS).create(secret)
+        assert origin_of(stored)
+        stored.data["more"] = b""
+        assert origin_of(await master.client(await master.user("eve", "edit")).update(stored)) is None
+
+
+async def test_a_cluster_with_earlier_backups_awaits_a_choice_for_its_host_paths(folder, tmp_path):
+    def application(name):
+        container = {"name": "a", "image": "a", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+        volumes = [{"name": "v", "volumeSource": {"hostPath": {"path": f"/srv/{name}"}}}]
+        spec = {"containers": [container], "volumes": volumes, "nodeName": "n1"}
+        return core.Pod(metadata={"name": name, "namespace": "default"}, spec=spec)
+
+    async with secure_master(tmp_path / "m1") as master:
+        await master.client(NO_CREDENTIALS).create(application("films"))
+        # All that 0.7.0 has stored of its backups.
+        await load_progress(master.backend.store, master.backend.cluster_id(), ())
+    flags = f"--backup-to={folder.text}", "--backup-volumes", RARELY
+    async with secure_master(tmp_path / "m1", *flags) as master:
+        await said(master, "backup now")
+        await master.client(NO_CREDENTIALS).create(application("later"))
+        output = await until(lambda: said(master, "backup status", 1), lambda found: "/srv/later" in found)
+        assert "Problem: Backups lack the path /srv/films in namespace default. Earlier" in output
+        await until(lambda: master.run("status"), lambda found: "backup include /srv/films" in found[1])
+        await said(master, "backup exclude films")
+        assert "Problem" not in await said(master, "backup status")
 
 
 async def test_masters_with_flags_or_without_restic_are_named(folder, tmp_path, monkeypatch):

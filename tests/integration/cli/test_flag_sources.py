@@ -37,6 +37,27 @@ def settings(role, text, *line, **variables):
         return ROLES[role].settings_of(merged.options, set(merged.origins))
 
 
+def test_the_flags_that_backups_save_mean_the_same_as_a_file_and_have_no_secret():
+    line = (
+        "--backup-to=/mnt/b",
+        "--node-lease=1m30.5s",
+        "--tls-san=a,b",
+        "--auto-reboot",
+        "--audit-level=none",
+    )
+    private = (
+        "--name=m7",
+        f"--token={SECRET}",
+        f"--node-provider=cloud {SECRET}",
+        f"--s3-endpoint=https://a:{SECRET}@b",
+    )
+    text = sources("master", None, *line, *private).read().portable(master_flags.FLAGS)
+    assert SECRET not in text
+    assert vars(sources("master", text).read().options) | {"config": ""} == vars(
+        sources("master", None, *line).read().options
+    )
+
+
 def test_the_documented_file_means_what_the_flags_mean():
     line = """--name pi-kitchen --data-dir /var/lib/orchestra-agent --master 10.0.0.1:7070,10.0.0.2:7070
         --labels place=kitchen,firmware=1.10 --reserved cpu=500m,memory=256Mi --shutdown-grace-period 45

@@ -11,10 +11,11 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
+from orchestra.base.system.missing_files import create_if_missing
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
 from orchestra.pb import core
-from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder, SmallFile
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.pods.containers.private_paths import find_private_paths
@@ -62,6 +63,25 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
                 raise OrchestraError("this agent does not know the command: upgrade it")
     except OSError as error:
         raise OrchestraError(f"{command.host_folder.path}: {error.strerror}") from error
+    await call.send(result=result.SerializeToString())
+
+
+async def create_files(call: StreamCall, command: CopyCommand, context: WorkerContext) -> None:
+    """Runs a command with `files`, and sends its result. Raises: OrchestraError."""
+    records = FolderRecords(context.settings.data_dir, "")
+    result = CopyResult()
+
+    def create(file: SmallFile) -> bool:
+        folder, name = os.path.split(normalized(file.path))
+        path = os.path.join(records.resolve(folder), name)
+        return create_if_missing(path, file.content, file.mode, (file.uid, file.gid))
+
+    for file in command.files:
+        try:
+            if await asyncio.to_thread(create, file):
+                result.created.append(file.path)
+        except OSError as error:
+            raise OrchestraError(f"{file.path}: {error.strerror}") from error
     await call.send(result=result.SerializeToString())
 
 

@@ -16,7 +16,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.copier.live.measuring import measure
-from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords
+from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, is_empty
 
 
 async def run_command(call: StreamCall, command: CopyCommand, worker: PodWorker) -> None:
@@ -39,6 +39,8 @@ async def _run(call: StreamCall, command: CopyCommand, worker: PodWorker) -> Cop
         # Any access to the storage may hang with its server.
         path = Path(await in_daemon_thread(lambda: os.path.realpath(path, strict=True)))
     own_path = f"{context.runtime.spawner_root}{path}" if namespace else str(path)
+    if command.verb == CopyCommand.LOOK and not command.measure_seconds:
+        return CopyResult(is_empty=await in_daemon_thread(lambda: is_empty(own_path)))
     if command.verb == CopyCommand.LOOK:
         return await in_daemon_thread(lambda: measure(own_path, command))
     command.source = str(path)

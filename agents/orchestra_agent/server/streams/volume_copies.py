@@ -159,6 +159,11 @@ async def run_command(
 
         await folder_copies.run_command(call, command, context)
         return
+    if command.files:
+        from orchestra_agent.server.streams import folder_copies
+
+        await folder_copies.create_files(call, command, context)
+        return
     if command.HasField("mount"):
         from orchestra_agent.server.streams import mount_copies
 

@@ -179,6 +179,8 @@ class _FirstPass:
         taken = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(task.time))
         arguments = ["backup", f"./{source.name}", "--json", f"--host={task.host}", f"--tag={task.tag}"]
         arguments += [f"--time={taken}", *_exclude_flags(source, policy)]
+        # The parent snapshot, which spares reading unchanged files, may have had the files at another path.
+        arguments.append("--group-by=host")
         if not times_show_all_writes(source):
             arguments.append("--force")
         restic = replace(

@@ -6,17 +6,16 @@ from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import run_to_completion
-from orchestra.api.grpc.copy_streams import run_commands, stream_command
+from orchestra.api.grpc.copy_streams import current_node, run_commands, stream_command
 from orchestra.api.grpc.folder_copies import delete_pods
 from orchestra.api.grpc.mounted_storage import pods
 from orchestra.api.grpc.mounted_storage.pods import Storage
-from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound
-from orchestra.base.versions import release_of
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes.claim_sources import is_mounted_storage
 from orchestra.pb import core, storage
+from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HostFolder
 from orchestra.store.objects import ObjectStore
 
@@ -44,9 +43,7 @@ async def _addressed(
     hub: "AgentHub", objects: ObjectStore, target: Storage, pod: core.Pod, command: CopyCommand
 ) -> CopyCommand:
     """Makes a command refer to a pod's mount."""
-    node = session_of_node(hub, pod.spec.nodeName).node
-    if release_of((await objects.get(NODE, "", node)).status.nodeInfo.kubeletVersion) < (0, 8):
-        raise BadRequest(f'the agent of node "{node}" is too old to copy NFS and CSI volumes: upgrade it')
+    node = await current_node(hub, objects, pod.spec.nodeName)
     volume = target.volume_in(pod)
     assert volume is not None
     command.mount.pod_uid = pod.metadata.uid
@@ -119,21 +116,25 @@ async def save(
 async def restore(
     hub: "AgentHub",
     objects: ObjectStore,
-    target: Storage,
+    request: VolumeInput,
     command: CopyCommand,
     data: AsyncIterator[bytes],
-    *,
-    force: bool,
 ) -> _Outputs:
     """Runs an IMPORT or a RECOVER, while no other pod of the namespace has the storage."""
+    namespace, _, name = request.claim.partition("/")
+    target = Storage(namespace, name) if request.claim else storage_of(request.host_folder)
     async with contextlib.AsyncExitStack() as stack:
         if target.claim:
             await stack.enter_async_context(_held(objects, target))
-            await _stop_pods(objects, target, force=force)
+            await _stop_pods(objects, target, force=request.force)
         elif users := await pods.users_of(objects, target):
             # Without a claim, nothing would keep its replacement from starting.
             raise BadRequest(f"pod {users[0].metadata.name} mounts it: stop its application first")
         pod = await stack.enter_async_context(pods.mounted(objects, target, yields=False))
+        if request.spares_files:
+            looking = await _addressed(hub, objects, target, pod, CopyCommand(verb=CopyCommand.LOOK))
+            if not (await run_commands(hub, [(pod.spec.nodeName, looking)])).is_empty:
+                raise BadRequest("its storage has files, which another cluster may use: restore it by name")
         outputs = stream_command(
             hub, pod.spec.nodeName, await _addressed(hub, objects, target, pod, command), data
         )

@@ -188,6 +188,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "HasVolume": requires_orchestra_right("get", "snapshots"),
         "PutVolume": _admin_rule("update", "snapshots"),
         "RunRestic": _admin_rule("update", "snapshots"),
+        "CreateFiles": _admin_rule("update", "snapshots"),
     },
     # Backups have the data and the Secrets of all namespaces.
     "recovery.v1.Recovery": {

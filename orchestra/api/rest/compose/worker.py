@@ -102,6 +102,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
         nodes=[obj for obj in objects if isinstance(obj, core.Node)],
         existing=existing,
         foreign_claims=None,
+        keeps_files=True,
         images={
             reference: conversion.ImageFacts(settings["volumes"], settings["ports"], settings["health_test"])
             for reference, settings in request.images.items()

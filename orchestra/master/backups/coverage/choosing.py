@@ -147,8 +147,8 @@ def plan_choice(objects: _Objects, request: ChooseRequest) -> Plan:
                 own[source.key] = EXCLUDED
     after = _after(objects, changes)
     outcomes = [line for each in targets for line in _outcomes(each, after, includes=request.includes)]
-    results = (each.among(after) or [each.outer] for each in targets)
-    is_saved = all(any(source and not source.left_out for source in each) for each in results)
+    results = ([each.outer] if each.outer else each.among(after) for each in targets)
+    is_saved = all(any(not source.left_out for source in each) for each in results)
     return Plan(dict(changes), outcomes, is_saved)
 
 

@@ -34,6 +34,7 @@ from orchestra.objects.kinds import (
     RESOURCE_SLICE,
     ROLE,
     ROLE_BINDING,
+    SECRET,
     SERVICE,
     SERVICE_CIDR,
     ApiObject,
@@ -50,7 +51,7 @@ from orchestra.objects.pods.admission.pod_security import (
     pinned_minor,
     violations,
 )
-from orchestra.objects.pods.isolation import DEPLOYERS, DOCKER_SOCKET
+from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN, DEPLOYERS, DOCKER_SOCKET
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
 from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
@@ -94,6 +95,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         GatewaySlices(gate, store),
         ClaimStatusRights(gate, store),
         RecordedDeployers(gate, store),
+        TrustedFilesOrigin(gate, store),
         PodSecurityWarnings(gate, store),
         OutOfRangeAddressWarning(gate, store),
     )
@@ -258,6 +260,17 @@ class RecordedDeployers(_CallerPlugin):
         # A write of this subresource discards the changes to the metadata, also those of `mutate`.
         if request.subresource == "ephemeralcontainers":
             await self.mutate(request)
+
+
+class TrustedFilesOrigin(_CallerPlugin):
+    """Lets only a cluster-admin say where a restore writes the files of a Compose project."""
+
+    kinds = (SECRET,)
+
+    async def mutate(self, request: Request) -> None:
+        annotations = request.obj.metadata.annotations
+        if COMPOSE_FILES_ORIGIN in annotations and not await self._gate.allows(CALLER.get().user, EVERYTHING):
+            del annotations[COMPOSE_FILES_ORIGIN]
 
 
 class NoEscalation(_CallerPlugin):

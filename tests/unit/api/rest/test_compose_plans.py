@@ -222,7 +222,7 @@ def test_a_namespace_cannot_extend_the_label_selector():
 def test_the_name_of_a_new_secret_is_salted():
     text = "services: {a: {image: a, environment: {DB_PASSWORD: guess}}}"
     objects = [step["object"] for _ in range(2) for step in plan_of(text)["apply"]]
-    assert len({each["metadata"]["name"] for each in objects if each["kind"] == "Secret"}) == 2
+    assert len({each["metadata"]["name"] for each in objects if each.get("immutable")}) == 2
 
 
 def test_an_image_that_the_browser_has_read_is_pinned_and_keeps_its_volumes():

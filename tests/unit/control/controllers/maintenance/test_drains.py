@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from orchestra.pb.drains_v1_pb2 import DrainProgress, DrainRequest
 
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.drains_v1_pb2 import DrainProgress, DrainRequest
 from tests.unit.control.controllers.storage.test_volume_copies import LONG, Site, site
 
 __all__ = ["site"]

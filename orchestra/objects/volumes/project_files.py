@@ -1,0 +1,75 @@
+"""The Secret in which a Compose project keeps its files, such as compose.yaml and .env, for backups."""
+
+import json
+import posixpath
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from orchestra.base.errors import OrchestraError
+from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN
+from orchestra.objects.volumes.folders import is_system_path
+from orchestra.objects.volumes.host_paths import can_hold_data
+from orchestra.pb import core
+from orchestra.pb.copies_v1_pb2 import SmallFile
+
+FILES_LABEL: Final = "orchestra.dev/compose-files"
+_INDEX_KEY: Final = "index.json"
+
+
+class FilesOrigin(NamedTuple):
+    """The folder from which a project was last deployed."""
+
+    folder: str
+    # The name of a node, or else the host name of a machine that is none.
+    machine: str
+    is_node: bool
+
+
+def store_files(secret: core.Secret, files: Sequence[SmallFile], origin: FilesOrigin | None) -> None:
+    """A file's path is relative if it is in the project's folder."""
+    index = []
+    for number, file in enumerate(files):
+        name = "".join(each for each in posixpath.basename(file.path) if each.isascii() and each.isalnum())
+        key = f"{number}-{name[:100]}"
+        secret.data[key] = file.content
+        index.append({"key": key, "path": file.path, "mode": file.mode, "uid": file.uid, "gid": file.gid})
+    secret.data[_INDEX_KEY] = json.dumps(index).encode()
+    secret.metadata.labels[FILES_LABEL] = "true"
+    if origin is not None:
+        secret.metadata.annotations[COMPOSE_FILES_ORIGIN] = json.dumps(origin._asdict())
+
+
+def files_in(secret: core.Secret) -> list[SmallFile]:
+    """Returns what `store_files` has stored. Raises: OrchestraError."""
+    try:
+        return [
+            SmallFile(
+                path=each["path"],
+                content=dict(secret.data)[each["key"]],
+                mode=each["mode"] & 0o666,
+                uid=each["uid"],
+                gid=each["gid"],
+            )
+            for each in json.loads(secret.data.get(_INDEX_KEY, b""))
+        ]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        raise OrchestraError(f"the Secret {secret.metadata.name} is damaged") from None
+
+
+def is_harmless_place(path: str) -> bool:
+    """Whether no program of a machine acts on a new file at this absolute path.
+
+    Masters of 0.7.0 have stored anybody's COMPOSE_FILES_ORIGIN.
+    """
+    *folders, name = path.split("/")
+    is_hidden = any(each.startswith(".") for each in folders) or (name.startswith(".") and ".env" not in name)
+    is_system = is_system_path(path) or path.startswith(("/etc/", "/usr/", "/var/spool/"))
+    return path.startswith("/") and can_hold_data(path) and not is_hidden and not is_system
+
+
+def origin_of(secret: core.Secret) -> FilesOrigin | None:
+    try:
+        origin = FilesOrigin(**json.loads(secret.metadata.annotations.get(COMPOSE_FILES_ORIGIN, "")))
+    except (ValueError, TypeError, RecursionError):
+        return None
+    return origin if isinstance(origin.folder, str) and isinstance(origin.machine, str) else None
