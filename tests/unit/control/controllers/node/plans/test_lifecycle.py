@@ -7,6 +7,8 @@ import pytest
 from orchestra.control.controllers.node.plans import lifecycle as plans
 from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disruption, NodeObserved, NodePlan
 from orchestra.control.controllers.plans.failover import FailoverPolicy
+from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.objects.nodes.reboots import FAILED, REBOOTING, Reboot, write_reboot
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.temporary_replicas import NODE_SILENT, VOLUME_FAILOVER
 from orchestra.pb import core
@@ -77,6 +79,15 @@ def planned(observed: NodeObserved, now: int = 10 * S) -> NodePlan:
 )  # fmt: skip
 def test_disruption(total: int, lost: int, expected: Disruption) -> None:
     assert plans.disruption_of(total, lost) is expected
+
+
+@pytest.mark.parametrize("agent", [AgentState.SHUTTING_DOWN, AgentState.LOST])
+@pytest.mark.parametrize("stage", [REBOOTING, FAILED])
+def test_the_pods_that_a_reboot_has_left_stay_until_it_fails(agent: AgentState, stage: str) -> None:
+    rebooted = node()
+    write_reboot(rebooted, Reboot("1", stage))
+    observed = replace(observe(agent, pod(), of=rebooted), shutdown=ShutdownDeadlines(900 * S, 990 * S))
+    assert bool(planned(observed, 800 * S).evict) == (stage == FAILED)
 
 
 def test_a_connected_node_stays_as_it_is() -> None:
