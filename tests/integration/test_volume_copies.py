@@ -20,6 +20,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.pauses import MAX_PAUSE
+from tests.conformance.claims import storage_class
 from tests.conformance.place import message, workload_manifest
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of, until_objects
 from tests.integration.test_cluster import ready
@@ -101,7 +102,7 @@ def is_of_one_moment(folder):
     return (folder / "a").stat().st_size - (folder / "z").stat().st_size in (0, len("row\n"))
 
 
-async def test_a_volume_is_snapshotted_moved_and_restored():
+async def test_a_volume_is_snapshotted_moved_and_restored(tmp_path):
     async with cluster_of(2) as (cluster, client):
         db, blob = Database(cluster, client), os.urandom(20 << 20)
         here, there = await db.start("local")
@@ -155,6 +156,20 @@ async def test_a_volume_is_snapshotted_moved_and_restored():
         await db.until(lambda copies: not copies.chores)
         assert not db.home(here).exists()
         await db.writes_on(there)
+
+        await db.create(storage_class("ssd", parameters={"folder": str(tmp_path / "ssd")}))
+        assert "has no folder" in await db.type("move data --class ssd", 1)
+        (tmp_path / "ssd").mkdir()
+        former = db.home(there)
+        assert "has moved to class ssd" in await db.type("move data --class ssd")
+        (spoilt,) = (await db.until(lambda copies: not copies.chores and not former.exists())).snapshots
+        await db.writes_on(there)
+        assert (tmp_path / "ssd" / former.name / "data/middle").read_bytes() == blob
+        await db.type(f"restore data {spoilt.name}")
+        assert (db.home(there) / "data/middle").read_text() == "spoilt"
+        assert (await client.get(PERSISTENT_VOLUME_CLAIM, "default", "data")).spec.storageClassName == "ssd"
+        await db.type("move data --class local")
+        await db.until(lambda copies: not copies.chores and not any((tmp_path / "ssd").iterdir()))
 
         await db.type(f"snapshot data --to {here}")
         await client.delete(DEPLOYMENT, "default", "db")

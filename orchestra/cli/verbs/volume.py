@@ -24,6 +24,7 @@ from orchestra.objects.volumes import mirrors, snapshots
 from orchestra.objects.volumes.copies import (
     CONVERT,
     MOVE,
+    RECLASS,
     REMOVE,
     RESTORE,
     SNAPSHOT,
@@ -90,8 +91,10 @@ async def _run_task(session: Session, name: str, verb: str, node: str = "", snap
 
 async def _move(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
+    if storage_class := getattr(session.options, "class"):
+        return await _run_task(session, claim, RECLASS, session.options.to, storage_class)
     if not session.options.to:
-        raise UsageError("--to NODE is required")
+        raise UsageError("--to NODE or --class CLASS is required")
     volume = await _claimed_volume(session, claim).fetch()
     if mirrors.uses_mirror(volume):
         peer = mirrors.read_mirror(volume).peer
@@ -287,12 +290,20 @@ COMMANDS = (
             ),
             Command(
                 "volume move",
-                "Move a claim's data to another node. Its pods keep running during most of the copy. Then "
-                "they are deleted, and the last changes are copied. The other claims of these pods move too. "
-                "The old node deletes its data once the new node has it with the same checksum.",
-                "CLAIM --to=NODE",
-                (_FORCE, Flag("to", "The node that gets the data."), *_WAIT_FLAGS),
-                "orchestra volume move data-db-0 --to pi-attic",
+                "Move a claim's data to another node or disk. Its pods keep running during most of the copy. "
+                "Then they are deleted, and the last changes are copied. Their other claims move to that "
+                "node too. The old data is deleted once the copy has the same checksum.",
+                "CLAIM [--to=NODE] [--class=CLASS]",
+                (
+                    Flag("class", "The StorageClass whose folder gets the data and its snapshots."),
+                    _FORCE,
+                    Flag("to", "The node that gets the data."),
+                    *_WAIT_FLAGS,
+                ),
+                """
+                orchestra volume move data-db-0 --to pi-attic
+                orchestra volume move data-db-0 --class ssd
+                """,
                 _move,
             ),
             Command(

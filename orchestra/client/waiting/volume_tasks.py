@@ -89,7 +89,7 @@ class ClaimedVolume:
         """Requests a task, unless the same one is in progress. Returns the volume's name and the task.
 
         `verb` is the type of the task, such as "move". `node` is the destination of the data, or "" for the
-        volume's current node. `name` is the name of the snapshot, if the task concerns one.
+        volume's current node. `name` is the name of the snapshot or class, if the task concerns one.
         """
         requested = Task(id=secrets.token_hex(4), verb=verb, node=node, name=name, force=self.force)
 
@@ -97,7 +97,8 @@ class ClaimedVolume:
             if copies.task is None:
                 copies.task = requested
             task = copies.task
-            if (task.verb, task.node, task.name) != (verb, node or task.node, name):
+            is_same_verb = task.verb == verb or (task.verb, verb) == (record.MOVE, record.RECLASS)
+            if not is_same_verb or (task.node, task.name) != (node or task.node, name):
                 raise OrchestraError(
                     f'claim "{self.name}" is busy with the {title(task)}: '
                     f"wait, or run orchestra volume cancel {self.name}"

@@ -806,6 +806,11 @@ sections:
         The record of the volume's snapshots, its replica, and its tasks that copy data, such as a move to
         another node.
       see: how-to/volume-copies.md
+    orchestra.dev/moved-to-class:
+      where: PersistentVolume, PersistentVolumeClaim
+      by: the leader
+      means: The class to which `orchestra volume move` has moved the volume, and which its claim takes too.
+      see: how-to/volume-copies.md#move
     orchestra.dev/copy-nodes:
       where: PersistentVolume
       by: the leader

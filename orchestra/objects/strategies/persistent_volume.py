@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
-from orchestra.objects.copying import copy_field
+from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.defaults import set_if_empty, set_source_defaults
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.printers.ages import age
@@ -18,7 +18,8 @@ from orchestra.objects.printers.storage import (
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes import node_of, storage_class_name_of
+from orchestra.objects.volumes import home_of, move_home, node_of, storage_class_name_of
+from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import storage
 
 DOCS = {
@@ -138,6 +139,11 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
         new_source.CopyFrom(new.spec.persistentVolumeSource)
         if old_source.HasField("csi") and not old_source.csi.HasField("controllerExpandSecretRef"):
             new_source.csi.ClearField("controllerExpandSecretRef")
+        # A move to another class changes the folder of a provisioned volume, with a new generation of data.
+        if node_of(old) and node_of(new) and version_of(new).generation > version_of(old).generation:
+            moved = copy_of(old)
+            move_home(moved, home_of(new).rpartition("/")[0])
+            old_source = moved.spec.persistentVolumeSource
         if new_source != old_source:
             errors.forbidden(
                 "spec.persistentvolumesource", "spec.persistentvolumesource is immutable after creation"

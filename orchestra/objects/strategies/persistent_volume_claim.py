@@ -16,7 +16,13 @@ from orchestra.objects.printers.storage import (
 )
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes import CLASS_ANNOTATION, claim_names, storage_bytes, storage_class_name_of
+from orchestra.objects.volumes import (
+    CLASS_ANNOTATION,
+    MOVED_TO_CLASS,
+    claim_names,
+    storage_bytes,
+    storage_class_name_of,
+)
 from orchestra.pb import core, storage
 
 DOCS = {
@@ -118,6 +124,12 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
                 reverted.ClearField(field)
         if old.spec.HasField("volumeName") and not old.spec.volumeName:
             reverted.volumeName = ""
+        if (
+            old.spec.storageClassName
+            and new.metadata.annotations.get(MOVED_TO_CLASS) == new.spec.storageClassName
+        ):
+            # The admission plugin ClaimClass checks that the volume has this class.
+            reverted.storageClassName = old.spec.storageClassName
         if old.status.phase == "Bound":
             reverted.ClearField("volumeAttributesClassName")
             if old.spec.HasField("volumeAttributesClassName"):

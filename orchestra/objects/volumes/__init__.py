@@ -95,6 +95,9 @@ LINK_TO: Final = "orchestra.dev/link-to"
 # If the value is the volume's own uid, the holders erase the volume. A volume that is recreated from a saved
 # manifest has another uid, and so is not erased.
 ERASE: Final = "orchestra.dev/erase"
+# The class to which the volume has moved, until its claim has that class too. The claim then keeps the
+# annotation, without which its class is immutable.
+MOVED_TO_CLASS: Final = "orchestra.dev/moved-to-class"
 # The holders that have erased the volume, separated by commas.
 ERASED_ON: Final = "orchestra.dev/erased-on"
 
@@ -190,6 +193,17 @@ def set_home(volume: storage.PersistentVolume, folder: str, *, as_csi: bool = Fa
         source.csi.volumeAttributes[_PATH] = path
     else:
         source.local.path = path
+
+
+def move_home(volume: storage.PersistentVolume, folder: str) -> None:
+    """Records that a provisioned volume's home is in another folder. This alone copies nothing."""
+    set_home(volume, folder, as_csi=volume.spec.persistentVolumeSource.HasField("csi"))
+
+
+def change_class(volume: storage.PersistentVolume, name: str) -> None:
+    if name != volume.spec.storageClassName:
+        volume.spec.storageClassName = name
+        volume.metadata.annotations[MOVED_TO_CLASS] = name
 
 
 def is_provisioned(volume: storage.PersistentVolume) -> bool:

@@ -57,6 +57,8 @@ RESTORE = "restore"
 REMOVE = "removal"
 FAILOVER = "failover"
 CONVERT = "conversion"
+# The request for a move to the class `Task.name`. It becomes a MOVE when it is admitted.
+RECLASS = "change of class"
 
 # The values of Task.stage, in order. A task skips the stages that it does not need.
 # The task has been requested, but has not begun.
@@ -93,7 +95,7 @@ class Task:
     verb: str
     # The node on which the result will be.
     node: str = ""
-    # The name of the snapshot that is taken, restored or removed.
+    # The name of the snapshot that is taken, restored or removed, or the class to which the volume moves.
     name: str = ""
     # Whether the task may delete pods that have no controller, and restore a snapshot whose files no longer
     # match its checksum.
@@ -111,6 +113,9 @@ class Task:
     ready: str = ""
     # For a mirrored volume, which can fail over during a task: the volume's node when the task began.
     origin: str = ""
+    # For a move to a class with another folder: that folder, and the copies that have arrived in it.
+    folder: str = ""
+    carried: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -130,6 +135,8 @@ class Cleanup:
     # Folders to delete, relative to the volume's home folder.
     remove: list[str] = field(default_factory=list)
     keep: Copy | None = None
+    # If set, `remove` refers to the volume's former or abandoned home in this folder.
+    home: str = ""
 
 
 @dataclass(slots=True)
@@ -169,6 +176,13 @@ class Copies:
         for snapshot in [each for each in self.snapshots if each.name == name]:
             self.snapshots.remove(snapshot)
             self.chores.append(Cleanup(snapshot.node, f"snapshot {name}", [snapshot.folder]))
+
+    def other_home_folders(self) -> set[str]:
+        """Returns the folders with homes that a move to another class is filling, or has left behind."""
+        folders = {chore.home for chore in self.chores}
+        if self.task and self.task.carried:
+            folders.add(self.task.folder)
+        return folders - {""}
 
     def nodes(self) -> set[str]:
         """Returns the nodes that may have files of the volume."""
@@ -211,9 +225,12 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
     # Older versions lack these fields, and reject a record with an unknown field.
-    for name in ("ready", "origin"):
+    for name in ("ready", "origin", "folder", "carried"):
         if copies.task and not fields["task"][name]:
             del fields["task"][name]
+    for chore in fields.get("chores", ()):
+        if not chore["home"]:
+            del chore["home"]
     annotations[COPIES] = json.dumps(fields)
     values = {volumes.COPY_NODES: ",".join(sorted(copies.nodes() - {volumes.node_of(volume)}))}
     # Other code may set HOLD too, so it is changed only if the old or the new task puts the volume on hold.
@@ -237,6 +254,8 @@ def _hold_reason(task: Task | None) -> str:
 
 def title(task: Task) -> str:
     """Names a task for messages, as in `move to n2`."""
+    if task.verb in (MOVE, RECLASS) and task.name:
+        return f"move to class {task.name}"
     if task.verb in (MOVE, FAILOVER):
         return f"{task.verb} to {task.node}"
     if task.verb == CONVERT:

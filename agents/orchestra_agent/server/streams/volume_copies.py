@@ -28,7 +28,7 @@ from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPY_FOLDER
 from orchestra.pb import storage
-from orchestra.pb.copies_v1_pb2 import CopyCommand
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
@@ -67,7 +67,7 @@ def why_unsafe(command: CopyCommand, catalog: VolumeCatalog, node: str) -> str:
         return why
     names_data = command.verb == CopyCommand.RETIRE or volumes.DATA_FOLDER in command.folders
     # For a mirrored volume, these commands affect only a plain folder that is left from before a conversion.
-    removes_data = names_data and not mirrors.uses_mirror(volume)
+    removes_data = names_data and not mirrors.uses_mirror(volume) and not command.home_folder
     # Pods use the `data` of the node in the volume's nodeAffinity, so it must stay.
     if removes_data and volumes.node_of(volume) == node:
         return "the volume's data is on this node"
@@ -189,6 +189,15 @@ async def run_command(
         check = CopyCommand(verb=CopyCommand.CHECK, volume=command.volume, uid=command.uid)
         await _until_safe(check, catalog, node=settings.name)
     try:
+        if command.home_folder:
+            from orchestra_agent.server.streams.other_homes import other_home
+
+            home = await asyncio.to_thread(other_home, command, home, settings.data_dir)
+            if command.verb == CopyCommand.CHECK_HOME:
+                await call.send(result=CopyResult().SerializeToString())
+                return
+            if command.source_home:
+                await asyncio.to_thread(_make_home, home, settings.data_dir)
         if command.measure_seconds:
             from orchestra_agent.volumes.copier.live.measuring import measure
 

@@ -166,6 +166,13 @@ def _receive(command: CopyCommand, home: VolumeHome, frames: FrameStream) -> Non
 
 def _copy(command: CopyCommand, home: VolumeHome, pause: Pause) -> CopyResult:
     """Copies a folder within this node."""
+    if command.source_home:
+        source_home = VolumeHome(Path(command.source_home))
+        with source_home.locked():
+            return transfer_locally(
+                lambda frames: _send(command, source_home, frames, pause),
+                lambda frames: _receive(command, home, frames),
+            )
     if command.target == RESTORED_FOLDER and command.source.startswith(SINGLE_USE_PREFIX):
         home.move(command.source, command.target)
         return CopyResult()

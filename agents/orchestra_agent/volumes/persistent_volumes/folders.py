@@ -10,14 +10,17 @@ the volume's StorageClass names another folder, `home_of(volume)` is an absolute
 """
 
 import asyncio
+import contextlib
 import os
 from functools import partial
 from pathlib import Path
 
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
+from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.versions import FOLDER_IS_MISSING
 from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk
@@ -96,6 +99,10 @@ class DiskFolders:
             await (await self._mirrors.get()).take_down(volume)
         async with self._erasing:
             await asyncio.to_thread(_erase, self._data_dir / volumes.home_of(volume))
+            # A damaged record must not keep the volume from being erased.
+            with contextlib.suppress(BadRequest):
+                for folder in sorted(read_copies(volume).other_home_folders()):
+                    await asyncio.to_thread(_erase, self._data_dir / folder / volume.metadata.name)
 
     def _provide_mirrored(self, volume: storage.PersistentVolume) -> None:
         from orchestra.objects.volumes.mirrors import MOUNT_FOLDER

@@ -167,6 +167,10 @@ def adopt_node_record(
             volume.metadata.annotations[FOUND] = f"{_NOTICE_PREFIX}: {details}"
         return True
     _copy_record(volume, record)
+    if is_same and version_of(record).generation > old_version.generation:
+        # The volume may have moved to another class since the backup.
+        volumes.move_home(volume, volumes.home_of(record).rpartition("/")[0])
+        volumes.change_class(volume, record.spec.storageClassName)
     copies = read_copies(volume)
     # Pending chores that set data aside must survive, except on the node that now has the volume.
     pending = [each for each in old.chores if each.keep and each.keep.name.startswith(SET_ASIDE)]

@@ -19,6 +19,7 @@ from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
     ReconcileResult,
+    key_of,
     requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
@@ -36,6 +37,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 from orchestra.control.controllers.storage.plans.copies.planner import plan
 from orchestra.control.controllers.storage.volume_copy_inputs import VolumeMemory, VolumeObserver, WhyUnplaced
 from orchestra.objects import volumes
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import COPIES, INSTALLING, NO_ROOM
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE
@@ -43,6 +45,7 @@ from orchestra.objects.volumes.versions import advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.store.informer import latest
+from orchestra.store.objects.options import WriteOptions
 
 log = get_logger("controllers.copies")
 
@@ -167,12 +170,34 @@ class VolumeCopiesReconciler:
             if why and why != stored.get(NO_FAILOVER):
                 subject = self.observer.claim(volume) or volume
                 self._recorder.record(subject, "Warning", "NoFailover", f"The volume cannot fail over: {why}")
+        if volumes.MOVED_TO_CLASS in stored:
+            await self._pass_on_class(key, observed.volume)
         if not why or observed.is_connected(observed.node):
             return DONE
         # The volume's node is disconnected, and a failover may become possible when pods on another node end
         # and free their resources. `_pod_changed` ignores those pods, so poll.
         self.queue.add(observed.volume.metadata.name)
         return ReconcileResult(_RECHECK_NS)
+
+    async def _pass_on_class(self, key: str, volume: storage.PersistentVolume) -> None:
+        """Gives a claim the class of its moved volume, so that a restore creates it on the same disk."""
+        name = volume.spec.storageClassName
+
+        def change(live: storage.PersistentVolumeClaim) -> None:
+            live.spec.storageClassName = name
+            live.metadata.annotations[volumes.MOVED_TO_CLASS] = name
+
+        def finish(live: storage.PersistentVolume) -> None:
+            if live.spec.storageClassName == name:
+                live.metadata.annotations.pop(volumes.MOVED_TO_CLASS, None)
+
+        if (claim := self.observer.claim(volume)) is not None:
+            options = WriteOptions(keeps_managers=True)
+            objects = self._context.objects
+            await objects.mutate(
+                PERSISTENT_VOLUME_CLAIM, *key_of(claim), change, uid=claim.metadata.uid, write_options=options
+            )
+        await self._writes.mutate(key, volume, finish)
 
     async def reconcile(self, key: str) -> ReconcileResult:
         """Takes one step, which may be a long copy."""

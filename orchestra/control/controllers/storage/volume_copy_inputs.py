@@ -162,6 +162,7 @@ class VolumeObserver:
             is_in_topology=lambda node: (
                 storage_class is None or is_in_topology(storage_class, node.metadata.labels)
             ),
+            storage_class=partial(self.caches.classes.get, ""),
             mirror_report=partial(self._context.liveness.mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
             refuses_copy=lambda pods, holder, node: (

@@ -43,6 +43,7 @@ from orchestra.store.objects.admission.plugins.pods import (
 )
 from orchestra.store.objects.admission.plugins.quotas import LimitRanger
 from orchestra.store.objects.admission.plugins.volumes import (
+    ClaimClass,
     ClaimResize,
     DefaultStorageClass,
     StorageProtection,
@@ -76,6 +77,7 @@ def built_in_plugins(
         PodRuntimeClass(lookups),
         PodTopologyLabels(lookups),
         DefaultStorageClass(lookups),
+        ClaimClass(lookups),
         ClaimResize(lookups),
         DeviceAdminAccess(lookups),
         DerivedLeaseExists(lookups),

@@ -17,6 +17,7 @@ from orchestra.objects.volumes import (
     ATTRIBUTES_PROTECTION,
     CLAIM_PROTECTION,
     VOLUME_PROTECTION,
+    are_bound,
     storage_bytes,
     storage_class_name_of,
 )
@@ -58,6 +59,22 @@ class StorageProtection(Plugin):
         finalizer = _PROTECTIONS[request.kind]
         if finalizer not in request.obj.metadata.finalizers:
             request.obj.metadata.finalizers.append(finalizer)
+
+
+class ClaimClass(LookupPlugin["storage.PersistentVolumeClaim"]):
+    """Lets a claim change its class only to the one to which its volume has moved."""
+
+    kinds = (PERSISTENT_VOLUME_CLAIM,)
+    operations = (UPDATE,)
+
+    async def admit(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
+        name = request.obj.spec.storageClassName
+        old = request.existing
+        if old.spec.storageClassName not in ("", name):
+            bound = old.spec.volumeName
+            volume = await self._lookups.get(request, PERSISTENT_VOLUME, bound) if bound else None
+            if volume is None or not are_bound(old, volume) or volume.spec.storageClassName != name:
+                raise request.forbidden("only `orchestra volume move --class` changes a claim's class")
 
 
 class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):

@@ -75,14 +75,21 @@ class Site:
 
     async def obey(self, commands):
         (node, command), receiver = commands[0], commands[-1][0]
-        disk = self.disks[node, command.volume]
+        present = volumes.home_of(await self.volume(command.volume)).rpartition("/")[0]
+
+        def home(node, folder):
+            return self.disks[
+                (node, command.volume) if folder == "volumes" else (node, command.volume, folder)
+            ]
+
+        disk = home(node, command.home_folder or present)
         if command.verb in (CopyCommand.SEND, CopyCommand.COPY):
-            rows = disk[command.source]
+            rows = home(node, present)[command.source]
             await asyncio.sleep(self.copy_seconds)
             if why := self.refusals.get(receiver) or self.refusals.get((command.volume, command.target)):
                 raise BadRequest(why)
             if command.target:
-                self.disks[receiver, command.volume][command.target] = rows
+                home(receiver, commands[-1][1].home_folder or present)[command.target] = rows
             return CopyResult(checksum=str(rows), pause_seconds=self.pause_seconds)
         if command.verb in (CopyCommand.RETIRE, CopyCommand.INSTALL) and "data" in disk:
             disk[command.target] = disk.pop("data")

@@ -23,7 +23,15 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Write,
 )
 from orchestra.objects.volumes import DATA_FOLDER
-from orchestra.objects.volumes.copies import BEFORE_CONVERSION, COPY_FOLDER, REPLICA, SET_ASIDE, Cleanup
+from orchestra.objects.volumes.copies import (
+    BEFORE_CONVERSION,
+    COPY_FOLDER,
+    REPLICA,
+    SET_ASIDE,
+    Cleanup,
+    Copies,
+    Task,
+)
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 
@@ -44,6 +52,16 @@ def plan(observed: VolumeObserved) -> CopyStep:
     return Wait(min(wake_times_ns, default=None))
 
 
+def of_abandoned_home(observed: VolumeObserved, copies: Copies, task: Task) -> list[Cleanup]:
+    """Returns the chores that remove what a failed move to another class has put into the new homes."""
+    folders = [DATA_FOLDER, COPY_FOLDER, *(each.folder for each in copies.snapshots)]
+    nodes = {task.node, *(each.node for each in copies.all() if each.node != observed.node)}
+    return [
+        Cleanup(node, f"the unfinished copy in {task.folder}", folders, home=task.folder)
+        for node in sorted(nodes)
+    ]
+
+
 def required_nodes(observed: VolumeObserved, chore: Cleanup) -> list[str]:
     """Returns the nodes that must be connected for a chore."""
     return _step_for(observed, chore).nodes
@@ -59,7 +77,11 @@ def _step_for(observed: VolumeObserved, chore: Cleanup) -> RunCopyCommands:
             chore.node, verb, folders=chore.remove, target=chore.keep.folder if chore.keep else ""
         )
     ]
-    if is_elsewhere and {DATA_FOLDER, COPY_FOLDER} & set(chore.remove):
+    if chore.home:
+        commands = [
+            observed.command(chore.node, CopyCommand.CLEAR_HOME, folders=chore.remove, home_folder=chore.home)
+        ]
+    if (is_elsewhere or chore.home) and {DATA_FOLDER, COPY_FOLDER} & set(chore.remove):
         # First check that the volume's own node has the data. If that node has lost its disk, the copy that
         # is about to be removed is the only one left.
         commands.insert(0, observed.command(observed.node, CopyCommand.CHECK))
@@ -85,7 +107,7 @@ def _finish_chore(observed: VolumeObserved, chore: Cleanup, result: CopyResult) 
         # After each move, a routine chore removes COPY_FOLDER from the volume's new node. It gets an Event
         # only if that folder existed (`result.removed`). Other chores always get one, because
         # `result.removed` is also false if the data was deleted by an earlier attempt whose reply was lost.
-        is_routine = chore.node == observed.node and chore.remove == [COPY_FOLDER]
+        is_routine = chore.remove == [COPY_FOLDER] and (chore.node == observed.node or chore.home)
         return Write(copies, [] if is_routine and not result.removed else [deleted])
     if not result.kept and chore.keep.name.startswith(SET_ASIDE):
         # After the cluster is restored from a backup, nodes may disagree about which of them has a volume.

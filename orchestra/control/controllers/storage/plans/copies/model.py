@@ -96,6 +96,9 @@ class Write:
     # that record has changed too.
     mirror: "Mirror | None" = None
     drops_mirror: bool = False
+    # The volume's new class and the folder of its new home, or "" for no change.
+    storage_class: str = ""
+    folder: str = ""
 
     @property
     def changes_mirror(self) -> bool:
@@ -106,6 +109,10 @@ class Write:
         """Writes the record and the new node into the volume, in place."""
         if self.node:
             volumes.set_node(volume, self.node)
+        if self.folder:
+            volumes.move_home(volume, self.folder)
+        if self.storage_class:
+            volumes.change_class(volume, self.storage_class)
         write_copies(volume, self.copies)
         if self.changes_mirror:
             from orchestra.objects.volumes import mirrors
@@ -211,6 +218,7 @@ class VolumeObserved:
     refuses_copy: Callable[[Sequence[core.Pod], str, str], bool] = lambda pods, holder, node: False
     # Returns whether the allowedTopologies of the volume's class include a node.
     is_in_topology: Callable[[core.Node], bool] = lambda node: True
+    storage_class: Callable[[str], storage.StorageClass | None] = lambda name: None
     # Returns a connected node's latest report about its copy of this mirrored volume, or None.
     mirror_report: "Callable[[str], MirrorReport | None]" = lambda node: None
 
@@ -260,6 +268,7 @@ class VolumeObserved:
         target: str = "",
         folders: Sequence[str] = (),
         task: str = "",
+        home_folder: str = "",
     ) -> Commands:
         """Builds a command about this volume for one node. copies_v1.proto explains the verbs and fields."""
         metadata = self.volume.metadata
@@ -272,6 +281,7 @@ class VolumeObserved:
             target=target,
             folders=folders,
             task=task,
+            home_folder=home_folder,
         )
         return [(node, command)]
 

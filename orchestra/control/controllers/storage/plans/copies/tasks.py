@@ -64,8 +64,9 @@ def plan(observed: VolumeObserved, copies: Copies) -> CopyStep:
     problem, give_up_ns = problem_of(observed, copies, task)
     # In the stage INSTALLING, the data on the task's node may have been replaced already. Giving up is then
     # safe only if the volume's old data is on a different node, and that node is connected.
+    replaces_data = task.node == observed.node and not task.folder
     is_irreversible = task.stage == record.INSTALLING and (
-        task.node == observed.node or not observed.is_connected(observed.node)
+        replaces_data or not observed.is_connected(observed.node)
     )
     step = supervise(observed, copies, problem, give_up_ns, is_irreversible=is_irreversible)
     step = step or _advance(observed, copies, task)
@@ -129,6 +130,8 @@ def problem_of(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[st
     if task.verb != record.RESTORE:
         senders[record.STOPPING] = observed.node
     nodes = [task.node, senders.get(task.stage, task.node)]
+    if task.folder:
+        nodes += [each.node for each in copies.all() if each.folder not in task.carried]
     for chore in _blocking_chores(copies, task):
         nodes += cleanup.required_nodes(observed, chore)
     for node in nodes:
@@ -204,7 +207,7 @@ def why_pods_block(observed: VolumeObserved, task: Task) -> str:
 def admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     """Accepts or rejects a task in the stage ASKED."""
     task.node = task.node or observed.node
-    if task.verb == record.MOVE and task.node == observed.node:
+    if task.verb == record.MOVE and task.node == observed.node and not task.folder:
         outcome = TaskOutcome(task.id, failed=False, message=f"is on node {task.node} already")
         return Write(replace(copies, task=None, ended=outcome))
     lost_ns = observed.lost_since_ns(task.node)
@@ -404,11 +407,12 @@ def give_up(observed: VolumeObserved, why: str) -> Write:
     task = copies.task
     assert task is not None
     message = f"{record.title(task)} has failed: {why}"
-    # These tasks work on a mirrored volume's image, and leave no folders behind.
-    is_on_image = task.verb == record.CONVERT or (
-        is_mirrored(observed.volume) and (task.verb == record.MOVE or task.name == REPLICA)
-    )
-    if task.stage != record.ASKED and not is_on_image:
+    # These tasks work on a mirrored volume's image or in another home, and leave no folders in this one.
+    is_on_image = is_mirrored(observed.volume) and (task.verb == record.MOVE or task.name == REPLICA)
+    works_elsewhere = task.verb == record.CONVERT or is_on_image or task.folder
+    if task.carried:
+        copies.chores += cleanup.of_abandoned_home(observed, copies, task)
+    if task.stage != record.ASKED and not works_elsewhere:
         chore = Cleanup(task.node, f"the unfinished copy of the {record.title(task)}")
         if task.verb == record.SNAPSHOT:
             chore.remove = [observed.new_snapshot(task.name, task.node, task.id).folder]
@@ -421,7 +425,7 @@ def give_up(observed: VolumeObserved, why: str) -> Write:
             chore.keep = _displaced_data_snapshot(observed, task)
         if chore not in copies.chores:
             copies.chores.append(chore)
-    if task.stage == record.INSTALLING and task.node != observed.node and not is_on_image:
+    if task.stage == record.INSTALLING and task.node != observed.node and not works_elsewhere:
         # The data on the task's node may be the task's copy or older data, so it is kept as a snapshot.
         kept = observed.new_snapshot(f"unused-{task.id}", task.node, task.id)
         copies.chores.append(Cleanup(task.node, f"the data of the failed {record.title(task)}", keep=kept))
