@@ -139,7 +139,7 @@ COMMANDS = (
             ),
             Command(
                 "fleet reboot",
-                "Drain and reboot one host at a time.",
+                "Reboot one host at a time over SSH. Its pods move or stay as with `orchestra node reboot`.",
                 "(HOST... | --all) [options]",
                 (*_COMMON_FLAGS, _SETTLE, _FORCE, Flag("all", "Reboot every host.", type="bool")),
                 "orchestra fleet reboot --all",

@@ -101,7 +101,7 @@ async def _request_reboots(session: Session, nodes: Sequence[core.Node]) -> None
         if reboot is None or reboot.stage in stages.ENDED:
             reboot = Reboot(id=secrets.token_hex(4), since=session.now_ns() // NS_PER_SECOND)
         # Orchestra can also request reboots by itself. `automatic=False` records that a user wants this one.
-        return replace(reboot, force=reboot.force or session.options.force, automatic=False)
+        return replace(reboot, force=reboot.force or session.options.force, automatic=False, external=False)
 
     # A node can be rebooted only if its agent runs under systemd or was given a reboot command.
     if unable := [node for node in nodes if why_cannot_reboot(node)]:

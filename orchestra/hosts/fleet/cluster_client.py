@@ -10,8 +10,10 @@ ListedMaster's `role` is its role in Raft, such as "leader" or "learner".
 import asyncio
 import json
 import secrets
+import time
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from orchestra.base.addresses import host_and_port
@@ -22,6 +24,7 @@ from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.codec.manifest import from_manifest
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD, Kind, ObjectT, name_of
+from orchestra.objects.nodes import reboots
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import mirror_readiness
 from orchestra.objects.volumes.mirror_support import why_unsupported
@@ -328,6 +331,39 @@ class SshClusterClient:
         finally:
             if node is not None and not node.spec.unschedulable:
                 await self.run("uncordon", remote.name)
+
+    @asynccontextmanager
+    async def rebooting(self, remote: RemoteHost, *, force: bool) -> AsyncIterator[None]:
+        """Has the masters do what `orchestra node reboot` does, except that the block reboots the host."""
+        name = remote.name
+        node = await self.get_node(name)
+        if node is None or not is_ready(node):
+            # No pod could be stopped there, and the reboot may be the repair.
+            yield
+            return
+        earlier = reboots.reboot_of(node)
+        if earlier is not None and earlier.stage not in reboots.ENDED:
+            raise OrchestraError("it is being rebooted already: see `orchestra node status`")
+        request = reboots.Reboot(secrets.token_hex(4), since=int(time.time()), force=force, external=True)
+
+        async def why_not_at(stage: str) -> str:
+            found = await self.get_node(name)
+            reboot = found and reboots.reboot_of(found)
+            if not reboot or reboot.id != request.id:
+                return "the record of its reboot is gone"
+            return "" if reboot.stage == stage else f"{reboot.stage.lower()}: {reboot.message}"
+
+        remote.show_step("moving its pods away")
+        await self.run(
+            "annotate", "node", name, "--overwrite", f"{reboots.ANNOTATION}={request.annotation()}"
+        )
+        try:
+            await poll_until_ok(partial(why_not_at, reboots.REBOOTING), self._timeout_seconds)
+            yield
+            await poll_until_ok(partial(why_not_at, reboots.DONE), self._timeout_seconds)
+        finally:
+            # This uncordons the node, and does nothing if the reboot is done.
+            await self.run("node", "reboot", name, "--cancel", "--force")
 
     async def remove_from_cluster(self, name: str, role: str) -> None:
         """Removes a master from the Raft group, or revokes an agent's credentials, depending on `role`."""

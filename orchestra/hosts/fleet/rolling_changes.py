@@ -58,7 +58,7 @@ class RollingChanges:
     fleet: FleetOperation
     # How long a changed host must keep running to count as healthy.
     settle_seconds: float
-    # Whether a host is drained before its services restart. A reboot always drains it.
+    # Whether a host is drained before its services restart.
     drain: bool = False
     # Whether a drain also evicts pods that no controller owns.
     force: bool = False
@@ -174,8 +174,8 @@ class RollingChanges:
             raise OrchestraError(f"this command runs there: use `orchestra node reboot {remote.name}`")
         cluster = self.fleet.cluster
         ready_pods = await self._ready_pods(remote)
-        async with cluster.drained(remote, force=self.force):
-            await cluster.check_may_stop(remote.name)
+        await cluster.check_may_stop(remote.name)
+        async with cluster.rebooting(remote, force=self.force):
             await remote.reboot()
             for role in remote.installed.roles:
                 await cluster.wait_until_in_cluster(remote.name, role)

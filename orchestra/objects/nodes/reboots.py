@@ -47,6 +47,8 @@ class Reboot:
     force: bool = False
     # True if the reboot controller created this record, and False if a user's command did.
     automatic: bool = False
+    # Whether the requester reboots the machine in the stage REBOOTING, in place of the agent.
+    external: bool = False
     # Whether the reboot has cordoned the node. A cordon that a user has set does not count.
     cordoned: bool = False
     # The node's boot id before the drain.
@@ -59,6 +61,10 @@ class Reboot:
     # As in `DrainState`, during the stage DRAINING.
     claims: list[str] = field(default_factory=list)
     empty_since: int = 0
+
+    def annotation(self) -> str:
+        values = {name: value for name, value in asdict(self).items() if value}
+        return json.dumps(values, separators=(",", ":"))
 
     def at(self, stage: str, now: int, message: str = "") -> "Reboot":
         """Returns a copy that has entered `stage` at `now`. Only DRAINING and REBOOTING keep the cordon."""
@@ -117,5 +123,4 @@ def write_reboot(node: core.Node, reboot: Reboot) -> None:
         node.spec.ClearField("unschedulable")
         if reboot.cordoned:
             node.spec.unschedulable = True
-    values = {name: value for name, value in asdict(reboot).items() if value}
-    node.metadata.annotations[ANNOTATION] = json.dumps(values, separators=(",", ":"))
+    node.metadata.annotations[ANNOTATION] = reboot.annotation()

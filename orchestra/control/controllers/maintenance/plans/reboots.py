@@ -155,6 +155,10 @@ def _why_unavailable(cluster: RebootObserved, node: core.Node, reboot: Reboot) -
     return "" if is_ready(node) else "the node is not ready"
 
 
+def _why_no_means(node: core.Node, reboot: Reboot) -> str:
+    return "" if reboot.external else why_cannot_reboot(node)
+
+
 def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
     """Returns why the node must not be drained or rebooted now, or "" if it may be."""
     if not reboot.force:
@@ -162,7 +166,7 @@ def _obstacle(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> str:
             if not controller_uid(pod) and pod.spec.restartPolicy == "Never" and not is_deleting(pod):
                 return f"pod {name_of(pod)} would not start again (use --force to override)"
     return (
-        why_cannot_reboot(node)
+        _why_no_means(node, reboot)
         or _why_unavailable(cluster, node, reboot)
         or _why_mirror_waits(cluster, node, reboot)
     )
@@ -253,11 +257,12 @@ def _plan_rebooting(cluster: RebootObserved, node: core.Node, reboot: Reboot) ->
     if node.status.nodeInfo.bootID != reboot.boot_id:
         if is_ready(node):
             return RebootStep(node, reboot.at(stages.RETURNING, cluster.now))
-    elif why := reboot_failure(node, reboot.id) or why_cannot_reboot(node):
+    elif why := reboot_failure(node, reboot.id) or _why_no_means(node, reboot):
         # The agent has reported that its reboot command has failed, or that it has no means to reboot.
         return RebootStep(node, reboot.at(stages.FAILED, cluster.now, why))
     waiting = replace(reboot, message="the machine is not back yet")
-    return RebootStep(node, waiting, send_command=not _why_unavailable(cluster, node, reboot))
+    is_due = not reboot.external and not _why_unavailable(cluster, node, reboot)
+    return RebootStep(node, waiting, send_command=is_due)
 
 
 def _plan_returning(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> RebootStep:

@@ -80,6 +80,11 @@ def test_steps(stage, places, record, after, evicted) -> None:
     assert step.send_command == (stage == after == REBOOTING)
 
 
+def test_the_agent_gets_no_command_if_the_requester_reboots_the_machine() -> None:
+    (step,) = plan(cluster(REBOOTING, "bb", external=True))
+    assert (step.reboot.stage, step.send_command) == (REBOOTING, False)
+
+
 def test_the_last_ready_pod_outwaits_a_back_off() -> None:
     owner, (last, _) = workload("web", "aa")
     owner.status.conditions.add(type="ReplicaFailure", reason="BackOff", message="Back-off creating pods")
