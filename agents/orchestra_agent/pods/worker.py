@@ -480,6 +480,8 @@ class PodWorker(MessageActor[Message]):
             await self.tell(events.StartFailed(name, instruction.run, events.CONFIG_ERROR, str(error)))
             return
         async with self.starting[name]:
+            # A mount with a subPath keeps the content that its file has at the start.
+            await self._volumes.wait_until_refreshed()
             await self._runner.start(instruction)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -377,6 +377,11 @@ class PodVolumes:
 
     # -- while containers run --------------------------------------------------------------------------
 
+    async def wait_until_refreshed(self) -> None:
+        """Waits for the calls of `refresh` that are writing, or about to."""
+        async with self._write_lock:
+            pass
+
     async def refresh(self) -> None:
         """Updates the volumes' files while containers run, and retries after disk errors.
 

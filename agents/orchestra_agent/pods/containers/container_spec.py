@@ -15,9 +15,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from orchestra.base import service_account_files
-from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, NODE_FILES, is_confined
+from orchestra.objects.pods.isolation import DEVICES_ANNOTATION, DOCKER_OPTIONS, NODE_FILES, is_confined
 from orchestra.objects.pods.phases import AWAIT_ATTACH, AWAIT_ATTACH_SECONDS
-from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.static_pods import is_ingress_proxy
 from orchestra.pb import core
 from orchestra_agent.images.contract import ONLY_PUSHED_FOLDERS_MESSAGE, ImageConfig, is_pushed_folder
@@ -33,7 +32,6 @@ from orchestra_agent.pod_model.spec.environment import (
 )
 from orchestra_agent.pod_model.spec.resources import container_limits, oom_score
 from orchestra_agent.pod_model.spec.security import RUNTIME_DEFAULT, UNCONFINED, SecurityFailure, security_of
-from orchestra_agent.pod_model.spec.storage_limits import STORAGE
 from orchestra_agent.pods.containers.pod_images import ContainerImages
 from orchestra_agent.pods.containers.termination_message import TERMINATION_LOG_VARIABLE, make_message_file
 from orchestra_agent.runtime.contract import ContainerSpec, Root, Security, VolumeMount
@@ -277,10 +275,13 @@ def _make_own_directory(path: Path, security: Security) -> str:
 
 
 def _log_surplus_seconds(pod: core.Pod) -> float:
-    if any(STORAGE in each.resources.limits for each in (*pod.spec.containers, *pod.spec.initContainers)):
+    if any(
+        "ephemeral-storage" in each.resources.limits
+        for each in (*pod.spec.containers, *pod.spec.initContainers)
+    ):
         # Logs count against this limit, and a slow reader must not get the pod evicted.
         return -1.0
-    return _COMPOSE_FOLLOWER_SECONDS if PROJECT_LABEL in pod.metadata.labels else 0.0
+    return _COMPOSE_FOLLOWER_SECONDS if DOCKER_OPTIONS in pod.metadata.annotations else 0.0
 
 
 def _awaits_attach(pod: core.Pod, container: core.Container) -> bool:

@@ -13,11 +13,12 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra_agent.pods.logs.records import TAG_OFFSET
-from orchestra_agent.runtime.spawner.containers.log_capture import FILES_WITH_SURPLUS_MAX
 
 # How much of a log is read at a time, and sent to the client in one gRPC message. Such a message fits into
 # one HTTP/2 frame, which Orchestra limits to 256 KiB.
 CHUNK_BYTES = 240 << 10
+# The most files of one run that are opened. The spawner keeps as many for a slow follower.
+_ROTATED_MAX = 100
 
 
 class LogFailure(OrchestraError):
@@ -49,7 +50,7 @@ def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int
     files: list[int] = []
     inodes = set()
     missing = 0
-    for number in range(FILES_WITH_SURPLUS_MAX):
+    for number in range(_ROTATED_MAX):
         try:
             fd = os.open(f"{path}.{number}" if number else path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
