@@ -39,7 +39,7 @@ def version_table(listing: pb.Listing, now: int) -> Table:
             human_duration(max(now - each.taken, 0)),
             size_text(each.size),
             each.series,
-            f"{each.state} (restored by default)" if each.is_chosen else each.state,
+            f"{each.state} (chosen)" if each.is_chosen else each.state,
         ]
         for source in listing.sources
         for each in source.versions

@@ -185,7 +185,9 @@ async def _download(session: Session, selection: _Selection, output: str) -> Non
     # A part must not look like the whole.
     with tempfile.TemporaryDirectory(prefix=".orchestra-restoring-", dir=target.parent) as folder:
         draft = Path(folder, _TOP)
-        await in_daemon_thread(lambda: unpack(archive, _TOP, draft, warn))
+        await in_daemon_thread(
+            lambda: unpack(archive, _TOP, draft, lambda text: warn(text.replace(str(draft), str(target))))
+        )
         while await archive.next_data():
             pass
         if not os.path.lexists(draft):

@@ -49,6 +49,7 @@ async def test_a_later_master_backs_up_when_it_leads(bucket, tmp_path):
 
             await until(has_moved, lambda leaders: leaders == ["m2"])
             await said(second, "backup now")
+            assert 'a volume "photos"' in await said(first, "backup restore photos", 1)
             assert len(await listed(bucket)) == 3
             assert PASSWORD not in await said(second, "backup status -o json")
     assert files_with(masters, *SECRETS) == []
@@ -89,6 +90,9 @@ async def test_only_an_administrator_changes_the_setting(folder, tmp_path):
             await calls.enable(setting)
         with pytest.raises(Forbidden):
             await calls.disable()
+        for call in (calls.list, calls.start_restore, lambda: anext(calls.read("photos"))):
+            with pytest.raises(Forbidden):
+                await call()
         assert await read_record(master.backend.store) is None
         with pytest.raises(Forbidden):
             await calls.choose(ChooseRequest(names=["default"]))
@@ -163,6 +167,7 @@ async def test_a_restored_cluster_pauses_its_backups_until_they_are_resumed(fold
             assert "are paused, because this cluster was restored" in output, command
             assert "`orchestra backup enable` resumes them" in output
         assert len(await listed(folder)) == 1
+        assert "No backups of such data" in await said(master, "backup list")
         await said(master, "backup enable")
         report = json.loads(await master.good("backup status -o json"))
         assert (report["paused"], report["problems"]) == (False, [])
@@ -194,3 +199,27 @@ async def test_an_open_cluster_encrypts_its_backups_and_later_the_setting(folder
 
         await until(files_in_clear, lambda found: not found, retry_on=FileNotFoundError)
         await said(master, "backup now")
+
+
+@pytest.mark.exhaustive
+async def test_a_rebuilt_cluster_restores_from_the_old_series_and_not_from_a_neighbour(bucket, tmp_path):
+    line = enabling(Backups(bucket, tmp_path))
+    async with site_of() as old:
+        (data,) = await filled_claims(old, tmp_path, "a")
+        content = (data / "rows").read_bytes()
+        await old.type("create namespace shop")
+        await old.type("create secret generic login -n shop --from-literal=password=old")
+        await old.type("create deployment web -n shop --image=none --replicas=0")
+        await old.type(line)
+    async with site_of() as site, site_of() as neighbour:
+        (data,) = await filled_claims(site, tmp_path, "a")
+        (data / "rows").write_text("fresh")
+        await filled_claims(neighbour, tmp_path, "a")
+        await neighbour.type(line)
+        await site.type(line)
+        assert "claim default/a: it was created again" in await site.type("backup restore", 1)
+        await site.type("backup restore a")
+        assert (data / "rows").read_bytes() == content
+        assert "--series chooses the backups of another cluster" in await site.type("backup list")
+        await site.type("backup restore shop")
+        assert (await site.client.get("secret", "shop", "login")).data["password"] == b"old"

@@ -13,6 +13,7 @@ from orchestra.master.backups.ledger.problems import time_text
 from orchestra.master.backups.plan import Backup, backups_among
 from orchestra.master.backups.recovery import series
 from orchestra.master.backups.recovery.job import RecoveryJob
+from orchestra.master.backups.recovery.names import VOLUME, Subject
 from orchestra.master.backups.recovery.series import Identity
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.restic.repository import Repository
@@ -21,7 +22,8 @@ from orchestra.master.backups.restoring.files import BackupSecrets, LocalBackup,
 from orchestra.master.backups.restoring.history import History, SourceName, Version
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.stored_objects import StoredObjects
-from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME
+from orchestra.objects.volumes import RESTORED_FROM
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.pb.trust_v1_pb2 import Keyring
@@ -50,6 +52,7 @@ class Catalog:
         self._unrelated: set[str] = set()
         # Why each of the destination's other series is not used.
         self._unused: dict[str, str] = {}
+        self._restored_volumes: set[str] = set()
         # Oldest first.
         self.backups: list[Backup] = []
         self.histories: dict[SourceName, History] = {}
@@ -82,6 +85,10 @@ class Catalog:
                 ledger, used[ledger.series], self.destination, self.restore.reporter, selection.at
             )
         self.backups = sorted(each for backups in used.values() for each in backups)
+        live = (await self.restore.client.list(PERSISTENT_VOLUME)).items
+        self._restored_volumes = {
+            each.metadata.name for each in live if RESTORED_FROM in each.metadata.annotations
+        }
         self.histories = history.histories(ledgers, int(time.time()), own.born)
         if not self.backups:
             which = f"of the series {selection.series}" if selection.series else "of this cluster"
@@ -117,13 +124,18 @@ class Catalog:
         reporter.hint(f"{title}: using the backup of {time_text(backup.taken)}{whose}")
         if version.is_emptied:
             reporter.warn(f"Warning: {title} had lost most of its data by then")
-        versions = self.histories[history.name_of(version.saved)].versions
-        earlier = [each for each in versions if each.backup < backup and each.is_good]
-        for each in [each for each in earlier if each.saved != version.saved][-1:]:
-            if each.size > version.size and not self._job.request.selection.at:
-                reporter.hint(
-                    f"{title} was created again, and --at={time_text(each.backup.taken)} has it from before"
-                )
+        self.mention_predecessor(title, version)
+
+    def mention_predecessor(self, title: str, version: Version) -> None:
+        """Points to older data whose successor is too large to count as emptied, as a fresh database is."""
+        if self._job.request.selection.at or version.saved.volume in self._restored_volumes:
+            return
+        if earlier := self.histories[history.name_of(version.saved)].before_recreation(version):
+            command = f"orchestra backup restore {Subject(VOLUME, *history.name_of(version.saved))}"
+            self.restore.reporter.warn(
+                f"Warning: {title} was created again, and started afresh. For its data from before, run:\n  "
+                f"{command} --at={time_text(earlier.backup.taken)}"
+            )
 
     def repository_of(self, version: Version) -> Repository:
         path = layout.volume_repository(version.backup.series, version.saved)

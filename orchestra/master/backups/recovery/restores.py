@@ -8,6 +8,7 @@ from orchestra.master.backups.recovery import names, parts
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.names import Contents, Subject, Subjects
 from orchestra.master.backups.recovery.selection import Found, live_subjects, look_up
+from orchestra.master.backups.recovery.together import restore_together
 from orchestra.master.backups.restoring.history import SourceName, Version
 from orchestra.master.backups.restoring.namespaces import Part, restore_namespace
 from orchestra.master.backups.restoring.sources import SavedSources
@@ -41,7 +42,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
         )
         raise OrchestraError(f"no backup has a volume or a folder of {subject}{advice}")
     sources = await _sources(catalog, max(each.backup for each in versions.values()), versions)
-    code = await restore_volumes(restore, sources, named)
+    code = await restore_together(restore, named, lambda: restore_volumes(restore, sources, named))
     for each in sorted(saved_workloads):
         if _moved(each, namespace) not in live:
             restore.reporter.hint(f"`orchestra backup restore {each}` also brings back that deleted workload")
@@ -91,5 +92,8 @@ async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) 
     # A claim that a workload still names counts, even if it was deleted long ago.
     used = {name for contents in live.values() for name in contents.sources}
     versions = _versions(catalog, used & catalog.histories.keys(), selection.at)
+    for name, version in versions.items():
+        if selection.namespace in ("", name.namespace):
+            catalog.mention_predecessor(catalog.histories[name].title, version)
     sources = await _sources(catalog, catalog.until(selection.at)[-1], versions)
     return await restore_volumes(catalog.restore, sources, ())

@@ -49,6 +49,8 @@ class Version(NamedTuple):
     flaw: str = ""
     is_emptied: bool = False
     is_damaged: bool = False
+    # For a folder, as in `HostFolder.origins`. A restore clears them.
+    origins: str = ""
 
     @property
     def is_good(self) -> bool:
@@ -67,6 +69,14 @@ class History(NamedTuple):
         if at:
             return next((each for each in reversed(self.versions) if each.backup.taken <= at), None)
         return max(self.versions, key=lambda each: (not each.is_emptied, each.is_good, each.backup.taken))
+
+    def before_recreation(self, version: Version) -> Version | None:
+        """Returns the last good version of the volume or folder that this version's has lately replaced."""
+        for each in reversed(self.versions):
+            is_other = each.saved != version.saved or version.origins not in ("", each.origins)
+            if is_other and each.is_good and 0 < version.backup.taken - each.backup.taken <= _DOUBT_SECONDS:
+                return each
+        return None
 
 
 def ledger_in(store: KvStateMachine, series: str) -> Ledger:
@@ -123,7 +133,8 @@ def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History
         for copy in source.copies:
             is_in_doubt = is_in_doubt and _is_emptied_after(best[-1], copy)
             is_emptied = is_in_doubt or copy.is_emptied
-            saved = entries.saved_as(source)._replace(volume=copy.volume.partition(" ")[0])
+            volume, _, origins = copy.volume.partition(" ")
+            saved = entries.saved_as(source)._replace(volume=volume)
             is_damaged = copy.taken <= source.damage.until
             versions.append(
                 Version(
@@ -134,6 +145,7 @@ def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History
                     copy.flaw,
                     is_emptied,
                     is_damaged,
+                    origins,
                 )
             )
             if not is_emptied:
