@@ -124,14 +124,26 @@ class Catalog:
         reporter.hint(f"{title}: using the backup of {time_text(backup.taken)}{whose}")
         if version.is_emptied:
             reporter.warn(f"Warning: {title} had lost most of its data by then")
-        self.mention_predecessor(title, version)
+        if not self._job.request.selection.path:
+            self.mention_predecessor(title, version)
 
     def mention_predecessor(self, title: str, version: Version) -> None:
-        """Points to older data whose successor is too large to count as emptied, as a fresh database is."""
-        if self._job.request.selection.at or version.saved.volume in self._restored_volumes:
+        """Points to the other data that the user may want, if a source has been emptied or created again."""
+        if self._job.request.selection.at:
             return
-        if earlier := self.histories[history.name_of(version.saved)].before_recreation(version):
-            command = f"orchestra backup restore {Subject(VOLUME, *history.name_of(version.saved))}"
+        name = history.name_of(version.saved)
+        of_source = self.histories[name]
+        command = f"orchestra backup restore {Subject(VOLUME, *name)}"
+        newest = of_source.versions[-1]
+        if newest != version:
+            state = "has much less data" if newest.is_emptied else "may be inconsistent or incomplete"
+            self.restore.reporter.warn(
+                f"Warning: the newest backup of {title} {state}, so `{command}` takes that of "
+                f"{time_text(version.backup.taken)}, unless it has --at={time_text(newest.backup.taken)}"
+            )
+        # A fresh database can be too large to count as emptied.
+        earlier = of_source.before_recreation(version)
+        if earlier and version.saved.volume not in self._restored_volumes:
             self.restore.reporter.warn(
                 f"Warning: {title} was created again, and started afresh. For its data from before, run:\n  "
                 f"{command} --at={time_text(earlier.backup.taken)}"

@@ -93,7 +93,9 @@ def subjects_of(objects: Objects) -> Subjects:
             if source.folder:
                 contents.aliases.append(source.folder.path)
             found[Subject(VOLUME, namespace, source.saved.claim)] = contents
-            _add_to_groups(found, namespace, claim.metadata.labels if claim else {}, contents)
+            # A volume without a claim is a VolumeSnapshot's, or was retained.
+            if not source.left_out and (claim or source.type != "volume"):
+                _add_to_groups(found, namespace, claim.metadata.labels if claim else {}, contents)
     for workload in _workloads(objects):
         metadata = workload.metadata
         subject = Subject(kinds.kind_of(workload).singular, metadata.namespace, metadata.name)
@@ -159,6 +161,10 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents
     for each in sources:
         if each.type == "dump" and each.saved.workload.partition("/")[2] in names:
             contents.sources[name_of(each.saved)] = set()
+    # Any backup of what is left out is older than those of the rest.
+    saved = {name_of(each.saved) for each in sources if not each.left_out}
+    for left_out in {name_of(each.saved) for each in sources} - saved:
+        contents.sources.pop(left_out, None)
     return contents
 
 

@@ -11,8 +11,9 @@ from orchestra.master.backups.recovery.names import Mount, Subject
 from orchestra.master.backups.recovery.paths import relative_paths
 from orchestra.master.backups.restoring.history import SourceName, histories
 from orchestra.objects.kinds import kind_of
+from orchestra.objects.volumes.backups import BACKUP
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS
-from orchestra.pb import apps, core, networking
+from orchestra.pb import apps, core, networking, storage
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger
 
 DAY = 86400
@@ -111,6 +112,13 @@ def test_a_name_is_ambiguous_only_if_its_meanings_have_different_data():
     with pytest.raises(OrchestraError, match="volume/rows -n wiki"):
         meaning("rows", db, twin)
     assert meaning("pvc/rows", db, twin, namespace="wiki") == ("volume/rows -n wiki", ["rows"])
+
+
+def test_an_application_is_restored_without_its_volume_that_backups_leave_out():
+    volume = storage.PersistentVolume(metadata={"name": "v", "annotations": {BACKUP: "false"}})
+    volume.spec.claimRef.MergeFrom(core.ObjectReference(namespace="shop", name="cache"))
+    volume.spec.persistentVolumeSource.nfs.server = "nas"
+    assert meaning("web", workload("web", "shop", "rows", "cache"), volume)[1] == ["rows"]
 
 
 def test_a_stateful_set_has_the_claims_of_its_replicas():
