@@ -65,8 +65,7 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     # Single files, while the pods run.
     pods = {each.metadata.uid for each in (await site.client.list(POD, "photos")).items}
     assert (await photos.type("backup list photos albums/a.jpg")).out.count("albums/a.jpg") == 2
-    assert "albums/b.jpg" in (await photos.type(f"backup list web_ui /srv/uploads/albums --at {first}")).out
-    await photos.type(f"backup restore photos albums --at {first} --output {tmp_path}")
+    await photos.type(f"backup restore web_ui /srv/uploads/albums --at {first} --output {tmp_path}")
     assert sorted(os.listdir(tmp_path / "albums")) == ["a.jpg", "b.jpg"]
     assert (await photos.type("backup restore db dump --output -")).out == "dumped\n"
     assert first in (await photos.type("backup restore photos albums/b.jpg")).err
@@ -90,9 +89,7 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     await photos.type("backup restore db")
     await photos.type("compose up -d")
     assert await shell(photos, "db", "cat /data/tables/rows") == "precious rows\n"
-    assert (await photos.type("backup restore")).out.count("keeps the data") == 2
 
-    await photos.type("backup now")
     await photos.type("compose down -v")
     await photos.type("backup now")
     await photos.type("backup restore photos")

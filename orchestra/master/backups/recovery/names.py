@@ -12,6 +12,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.compose.conversion.data.volume_names import IDENTITY, VOLUME_NAME
 from orchestra.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of, label_value
 from orchestra.master.backups.folder_plan import pod_of
+from orchestra.master.backups.ledger.entries import is_stopped
 from orchestra.master.backups.restoring.history import SourceName, name_of
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
@@ -94,7 +95,7 @@ def subjects_of(objects: Objects) -> Subjects:
                 contents.aliases.append(source.folder.path)
             found[Subject(VOLUME, namespace, source.saved.claim)] = contents
             # A volume without a claim is a VolumeSnapshot's, or was retained.
-            if not source.left_out and (claim or source.type != "volume"):
+            if not _is_left_out(source) and (claim or source.type != "volume"):
                 _add_to_groups(found, namespace, claim.metadata.labels if claim else {}, contents)
     for workload in _workloads(objects):
         metadata = workload.metadata
@@ -103,6 +104,10 @@ def subjects_of(objects: Objects) -> Subjects:
         contents.workloads.add(subject)
         _add_to_groups(found, metadata.namespace, pod_of(workload).metadata.labels, contents)
     return dict(found)
+
+
+def _is_left_out(source: DataSource) -> bool:
+    return bool(source.left_out) and not is_stopped(source)
 
 
 def volume_contents(source: SourceName, title: str) -> Contents:
@@ -162,7 +167,7 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents
         if each.type == "dump" and each.saved.workload.partition("/")[2] in names:
             contents.sources[name_of(each.saved)] = set()
     # Any backup of what is left out is older than those of the rest.
-    saved = {name_of(each.saved) for each in sources if not each.left_out}
+    saved = {name_of(each.saved) for each in sources if not _is_left_out(each)}
     for left_out in {name_of(each.saved) for each in sources} - saved:
         contents.sources.pop(left_out, None)
     return contents
