@@ -115,9 +115,9 @@ class _ProgressPrinter:
         self._pods: dict[str, DrainedPod] = {}
         self._warned: set[str] = set()
 
-    def _warn_once(self, line: str) -> None:
-        if line not in self._warned:
-            self._warned.add(line)
+    def _warn_once(self, line: str, key: str = "") -> None:
+        if (key or line) not in self._warned:
+            self._warned.add(key or line)
             self._warn(line)
 
     def show(self, progress: DrainProgress) -> None:
@@ -139,4 +139,4 @@ class _ProgressPrinter:
                 self._warn_once(f"{_subject(pod)} has to wait: {pod.reason}")
         self._pods = pods
         for subject, why in sorted(progress.waits.items()):
-            self._warn_once(f"waiting for {subject}: {why}")
+            self._warn_once(f"waiting for {subject}: {why}", key=subject)

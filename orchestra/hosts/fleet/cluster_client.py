@@ -312,7 +312,8 @@ class SshClusterClient:
 
     async def drain(self, remote: RemoteHost, *, force: bool) -> None:
         """Drains a host's node, and returns when the replacements of its pods are ready elsewhere."""
-        await self.wait_for_redundancy(remote)
+        # This makes `run` use the leader's host, whose command fits the leader's drain during an upgrade.
+        await self.get_members()
         remote.show_step("moving its pods away")
         flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--wait-for-replacements"]
         flags.append(f"--timeout={self._timeout_seconds:g}s")

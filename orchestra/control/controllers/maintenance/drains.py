@@ -17,6 +17,7 @@ from orchestra.objects import kinds
 from orchestra.objects.kinds import NODE, POD, name_of
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.pods.fencing import is_fenced
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.selectors import parse_label_selector
@@ -144,6 +145,14 @@ class Drainer:
             for pod in running:
                 if why := reasons.get(pod.metadata.uid):
                     progress.immovable[mobility.application_of(cluster, pod)] = why
+            with_files = {
+                mobility.application_of(cluster, pod)
+                for pod in running
+                if DOCKER_OPTIONS in pod.metadata.annotations
+            }
+            if with_files:
+                names = ", ".join(sorted(with_files))
+                progress.warnings.append(f"containers lose the files outside their volumes: {names}")
         if progress.failures or request.mode == DrainRequest.PREVIEW:
             return progress
         if request.mode == DrainRequest.DRY_RUN:

@@ -100,7 +100,7 @@ export function Drain({ target, path, onClose }) {
     notes("Applications that cannot move", immovable.sort()),
     pods.size > 0 &&
       ul({ class: "drained", tabIndex: 0, "aria-label": "Pods" }, [...pods.values()].map(line)),
-    notes("Progress", [...waits.sort(), ...(progress?.warnings ?? [])]),
+    notes("Progress", [...waits.sort(), ...((progress ?? preview)?.warnings ?? [])]),
     hasLosses && checkbox("Evict the marked pods too", acceptsLoss, setAcceptsLoss),
   );
 }
