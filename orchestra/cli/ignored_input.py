@@ -82,6 +82,11 @@ _EXCLUDES_EVERYWHERE: Final = (
     "namespace: all-namespaces",
     "all-namespaces field-selector: filename kustomize",
 )
+# These only say how to reach or open something. A script may have defaults for them, and then name others.
+OVERRIDABLE: Final = frozenset((
+    "ca-file", "client-id", "client-secret-file", "credentials", "issuer", "password-file", "request-timeout",
+    "s3-ca-file", "s3-credentials-file", "s3-endpoint", "s3-region",
+))  # fmt: skip
 # An empty value, as from an unset variable, would select everything, or the newest backup.
 _NEVER_EMPTY: Final = ("at", "field-selector", "node", "pod-selector", "selector", "to", "to-namespace")
 
@@ -107,7 +112,7 @@ def refuse_ignored_input(command: Command, parsed: ParsedArguments) -> None:
 
 
 def _value_problems(command: Command, parsed: ParsedArguments, flags: Mapping[str, Flag]) -> Iterator[str]:
-    for name in sorted(parsed.overridden_flags - {"request-timeout"}):
+    for name in sorted(parsed.overridden_flags - OVERRIDABLE):
         yield f"--{name} is given twice, and takes only one value"
     for name in sorted(parsed.given_flags.intersection(_NEVER_EMPTY)):
         if not getattr(parsed.options, flags[name].attribute):

@@ -69,7 +69,7 @@ async def test_a_setting_that_cannot_work_changes_nothing(bucket, tmp_path):
             (line.replace("s3://backups", "s3://missing"), "create the bucket"),
             (f"{line} --s3-ca-file=", "certificate"),
             (f"{line} --password-file={tmp_path}/other", "have another password"),
-            (f"{line} --schedule=daily", "--schedule: expected 5 fields"),
+            (line.replace("@every 480000h", "daily"), "--schedule: expected 5 fields"),
             (f"backup enable {tmp_path}/m1 --password-file={tmp_path}/other", "holds the master's keys"),
         ):
             output = await said(master, mistake, 1)

@@ -58,7 +58,7 @@ def test_the_code_of_each_command_reads_each_of_its_flags():
 def test_no_value_is_replaced_by_a_repetition():
     for command in CHANGING:
         for flag in command.flags:
-            if flag.type in ("string", "int", "duration"):
+            if flag.type in ("string", "int", "duration") and flag.name not in ignored_input.OVERRIDABLE:
                 one, other = (*flag.choices, "1", "2")[:2] if len(flag.choices) != 1 else flag.choices * 2
                 line = f"{command.name} --{flag.name}={one} --{flag.name}={other}"
                 assert one == other or "is given twice" in refusal(line), line
