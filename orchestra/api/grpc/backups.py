@@ -19,7 +19,6 @@ from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject
-from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import PARSE_ERRORS, storage
 from orchestra.pb import backups_v1_pb2 as pb
@@ -130,13 +129,9 @@ class BackupsService:
 
     async def inventory_objects(self) -> dict[str, Sequence[ApiObject]]:
         """Reads the argument of `data_sources`. Raises: ApiError."""
-        from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS
+        from orchestra.objects.volumes.inventory import INVENTORY_KINDS
 
-        objects: dict[str, Sequence[ApiObject]] = {}
-        for kind in INVENTORY_KINDS:
-            labels = parse_label_selector(INVENTORY_LABELS.get(kind.resource, ""))
-            objects[kind.resource] = (await self.objects.list(kind, labels=labels)).items
-        return objects
+        return {kind.resource: (await self.objects.list(kind)).items for kind in INVENTORY_KINDS}
 
     async def _has_files(self, source: "DataSource") -> bool:
         if source.folder is None or source.folder.nfs_server:

@@ -58,7 +58,9 @@ async def look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) 
         _, answer = await _look(hub, folder, measure_seconds)
     except _NoData as error:
         return CopyResult(why_no_data=error.message)
-    is_absent = folder.is_optional and not answer.kept and not answer.missing
+    is_absent = (
+        folder.is_optional and not answer.kept and (folder.is_of_removed_project or not answer.missing)
+    )
     return CopyResult(why_no_data=IS_MISSING) if is_absent else answer
 
 

@@ -22,7 +22,7 @@ from orchestra.master.backups.restic.saving import ResticBackup
 from orchestra.master.backups.scratch import NoRoom, check_room
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.volumes.backups import SavedVolume
-from orchestra.objects.volumes.inventory import INVENTORY_KINDS, INVENTORY_LABELS, DataSource, data_sources
+from orchestra.objects.volumes.inventory import INVENTORY_KINDS, DataSource, data_sources
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source
 from orchestra.pb.restic_v1_pb2 import Progress
 from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter, snapshot_length
@@ -100,12 +100,7 @@ class Collector:
         return plan.Backup(newest.taken, self._job.backup.series, newest.size)
 
     async def _all_data(self) -> list[DataSource]:
-        objects = {
-            kind.resource: (
-                await self._client.list(kind, labels=INVENTORY_LABELS.get(kind.resource, ""))
-            ).items
-            for kind in INVENTORY_KINDS
-        }
+        objects = {kind.resource: (await self._client.list(kind)).items for kind in INVENTORY_KINDS}
         inventory = data_sources(objects)
         folders = [each for each in inventory if each.folder and each.folder.nodes and not each.left_out]
         turns_to_look = asyncio.Semaphore(_CONCURRENT_LOOKS_MAX)

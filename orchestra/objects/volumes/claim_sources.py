@@ -5,7 +5,7 @@ or a file system on a device. A node has its files only while a pod mounts it.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.objects import volumes
@@ -14,7 +14,7 @@ from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes import backup_choices, backups, host_paths
 from orchestra.objects.volumes.backup_choices import Choices
 from orchestra.objects.volumes.backups import DataSource, PodUse, SavedVolume
-from orchestra.objects.volumes.folders import OF_SYSTEM, UNKNOWN_NODE, is_system_path
+from orchestra.objects.volumes.folders import OF_SYSTEM, UNKNOWN_NODE, KnownNodes, is_system_path
 from orchestra.objects.volumes.pauses import MAX_PAUSE
 from orchestra.pb import apps, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
@@ -47,7 +47,7 @@ def volume_sources(
     claims: Sequence[storage.PersistentVolumeClaim],
     users: Sequence[PodUse],
     stateful_sets: Iterable[apps.StatefulSet],
-    nodes: Collection[str],
+    nodes: KnownNodes,
     choices: Mapping[str, Choices],
 ) -> Iterator[DataSource]:
     claim_by_uid = {claim.metadata.uid: claim for claim in claims}
@@ -95,7 +95,7 @@ class _VolumeData:
         if owners and not self._users:
             self._applications.append(owners)
 
-    def sources(self, nodes: Collection[str], choices: Choices) -> Iterator[DataSource]:
+    def sources(self, nodes: KnownNodes, choices: Choices) -> Iterator[DataSource]:
         volume = self._volume
         if volumes.is_provisioned(volume):
             if backups.backup_entry_for(volume):
@@ -110,7 +110,8 @@ class _VolumeData:
         else:
             oldest_first = sorted(self._users, key=lambda each: each.pod.metadata.creationTimestamp.seconds)
             used = dict.fromkeys(filter(None, (each.pod.spec.nodeName for each in oldest_first)))
-            own_nodes = _pinned_node(volume) or used or (nodes if len(nodes) == 1 else ())
+            known = nodes.of_folder(volume.spec.claimRef.namespace, host_paths.path_of_volume(volume))
+            own_nodes = _pinned_node(volume) or used or known
             source = self._source(choices, min(own_nodes, default=""))
             if source.left_out or not own_nodes:
                 yield source._replace(left_out=source.left_out or f"{UNKNOWN_NODE}: give it a nodeAffinity")

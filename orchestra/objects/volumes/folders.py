@@ -6,7 +6,7 @@ a node reads a folder only for a namespace whose pods have mounted it there.
 
 import posixpath
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.pods.placement import HOSTNAME_LABEL
@@ -23,6 +23,7 @@ from orchestra.objects.volumes.backups import (
     pattern_below,
     settings_of,
 )
+from orchestra.objects.volumes.folder_records import RECORDS, read_records
 from orchestra.objects.volumes.host_paths import (
     can_hold_data,
     host_path_of,
@@ -40,6 +41,7 @@ __all__ = [
     "LOCATIONS_KEY",
     "PROJECT_LABEL",
     "UNKNOWN_NODE",
+    "KnownNodes",
     "folder_sources",
     "is_system_path",
     "title_in_project",
@@ -86,10 +88,26 @@ class _Mount(NamedTuple):
         return bool(self.project or wants_all or self.is_listed_in(backups.PATHS))
 
 
+class KnownNodes:
+    """The cluster's nodes, and those on which pods have had a host folder."""
+
+    def __init__(self, nodes: Iterable[core.Node], config_maps: Iterable[core.ConfigMap]) -> None:
+        self.names = {each.metadata.name for each in nodes}
+        self._recorded: dict[tuple[str, str], set[str]] = defaultdict(set)
+        for config_map in (each for each in config_maps if each.metadata.name == RECORDS):
+            for record in read_records(config_map):
+                if record.node in self.names and record.uses:
+                    self._recorded[config_map.metadata.namespace, record.path].add(record.node)
+
+    def of_folder(self, namespace: str, path: str) -> list[str]:
+        """Returns where a folder is that no pod has now."""
+        return sorted(self.names if len(self.names) == 1 else self._recorded.get((namespace, path), ()))
+
+
 def folder_sources(
     users: Sequence[PodUse],
     config_maps: Iterable[core.ConfigMap],
-    nodes: Collection[str],
+    nodes: KnownNodes,
     choices: Mapping[str, Choices],
 ) -> list[DataSource]:
     """Returns the folders that pods write to, and those of their projects that they read."""
@@ -150,7 +168,7 @@ def _merge(inner: DataSource, outer: DataSource) -> bool:
 
 
 def _mounts_by_place(
-    users: Sequence[PodUse], config_maps: Iterable[core.ConfigMap], nodes: Collection[str]
+    users: Sequence[PodUse], config_maps: Iterable[core.ConfigMap], nodes: KnownNodes
 ) -> dict[_Place, list[_Mount]]:
     remembered = [each for config_map in config_maps for each in project_paths(config_map)]
     known = {(each.namespace, each.project, each.path): each for each in remembered}
@@ -165,7 +183,7 @@ def _mounts_by_place(
     for each in remembered:
         is_guessed = each.is_in_project and (each.namespace, each.project) not in deployed
         is_current = each.settings is not None or is_guessed
-        has_node = not nodes or any(node in nodes for node in each.nodes)
+        has_node = not nodes.names or not nodes.names.isdisjoint(each.nodes)
         if is_current and has_node and (each.namespace, each.path) not in used and can_hold_data(each.path):
             is_writable = each.settings is not None and not each.is_read_only
             applications = frozenset((each.project, each.service))
@@ -175,8 +193,9 @@ def _mounts_by_place(
     for place in [each for each in mounts if not each.nodes]:
         if (place.namespace, place.path) in located:
             del mounts[place]
-        elif len(nodes) == 1:
-            mounts[place._replace(nodes=tuple(nodes))] = mounts.pop(place)
+        elif known_nodes := nodes.of_folder(place.namespace, place.path):
+            own = mounts.pop(place)
+            mounts.update({place._replace(nodes=(each,)): own for each in known_nodes})
     return mounts
 
 
@@ -256,6 +275,7 @@ def _source(place: _Place, all_mounts: Sequence[_Mount], choices: Choices) -> Da
         excludes=[*sorted(patterns), *backup_choices.excluded_parts(choices, key)],
         max_pause=next(filter(None, (each.settings.get(MAX_PAUSE) for each in mounts)), ""),
         is_optional=use == "removed" or (use == "stopped" and is_default),
+        is_of_removed_project=use == "removed",
     )
     writers = [each.applications for each in mounts]
     by_settings = _why_left_out(place.path, mounts)

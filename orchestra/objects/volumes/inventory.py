@@ -13,10 +13,10 @@ from orchestra.objects.volumes.backup_choices import choices_of
 from orchestra.objects.volumes.backups import DataSource, PodUse
 from orchestra.objects.volumes.claim_sources import inline_sources, volume_sources
 from orchestra.objects.volumes.dumps import dump_sources
-from orchestra.objects.volumes.folders import PROJECT_LABEL, folder_sources
+from orchestra.objects.volumes.folders import KnownNodes, folder_sources
 from orchestra.pb import apps, batch, core
 
-__all__ = ["INVENTORY_KINDS", "INVENTORY_LABELS", "DataSource", "data_sources", "first_pods", "is_placed"]
+__all__ = ["INVENTORY_KINDS", "DataSource", "data_sources", "first_pods", "is_placed"]
 
 WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (
     kinds.DEPLOYMENT,
@@ -35,8 +35,6 @@ INVENTORY_KINDS: Final[tuple[Kind, ...]] = (
     kinds.NAMESPACE,
     *WORKLOAD_KINDS,
 )
-# By `Kind.resource`, the label selector of the only objects that matter.
-INVENTORY_LABELS: Final = {kinds.CONFIG_MAP.resource: f"{PROJECT_LABEL},orchestra.dev/compose-data"}
 
 
 def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
@@ -51,7 +49,7 @@ def data_sources(objects: Mapping[str, Sequence[Message]]) -> list[DataSource]:
         *(PodUse(each, "running" if is_placed(each) else "stopped") for each in pods),
         *(PodUse(each, "stopped") for each in templates),
     ]
-    nodes = [each.metadata.name for each in of_kind(kinds.NODE)]
+    nodes = KnownNodes(of_kind(kinds.NODE), of_kind(kinds.CONFIG_MAP))
     choices = {each.metadata.name: choices_of(each) for each in of_kind(kinds.NAMESPACE)}
     found = [
         *dump_sources(pods, templates, choices),

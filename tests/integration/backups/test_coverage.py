@@ -7,6 +7,7 @@ from orchestra.objects.kinds import POD
 from tests.conformance.claims import claim, volume
 from tests.conformance.place import pod, shell
 from tests.integration.backups.restic_clusters import PASSWORD, site_of
+from tests.integration.clusters import PATIENT
 from tests.integration.csi.rig import IDLE, new_rig
 from tests.needs import needs, needs_root
 from tests.waiting import until
@@ -50,7 +51,9 @@ async def test_all_that_applications_write_is_saved_and_shared_storage_is_restor
     (home / "credentials").write_text("{}")
     (home / "films/large").write_bytes(bytes(50_000))
     (tmp_path / "password").write_text(PASSWORD)
-    async with site_of(agent_flags=("--images=ignore",)) as site:
+    async with site_of(
+        agent_flags=("--images=ignore",), master_flags=[PATIENT, "--caller-objects=77"]
+    ) as site:
         rig = await new_rig(site.cluster, site.client, disks)
         name = rig.name
         await rig.driver.start()
@@ -102,6 +105,8 @@ async def test_all_that_applications_write_is_saved_and_shared_storage_is_restor
         assert (home / "credentials").exists()
         assert before.isdisjoint(await settled())
         await site.type("backup now")
+        await site.type(f"snapshot restore {restore.split(None, 2)[2]} --data-dir {tmp_path}/new")
+        assert "caller-objects: 77" in (tmp_path / "new/flags-of-m1.yaml").read_text()
         await site.type(f"delete deployments --all -n {name}")
         await asyncio.wait_for(rig.until_clean(), 120)
         await rig.driver.stop()

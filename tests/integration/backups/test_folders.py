@@ -35,6 +35,7 @@ services:
     labels: {orchestra.dev/backup-skip-paths: /cache}
 """
 FILES = {
+    ".env": "A=old",
     "data/rows": "saved",
     "data/inner/a": "inner",
     "data/b.tmp": "junk",
@@ -106,7 +107,9 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     # In a new checkout, the services wait for their data, which no backup saves, until a restore brings it.
     await running_pods(site, name)
     await vault.type("compose down")
+    assert "2 of 2 volumes" in (await vault.type(f"snapshot save {file} --volumes")).out
     shutil.rmtree(data)
+    assert "1 of 1 volumes" in (await vault.type(f"snapshot save {file}2 --volumes")).out
     vault.write("data/.gitkeep", "")
     said = await vault.type("compose up -d app", code=1)
     assert said.err.index(f"backup restore ./data -n {name}") < said.err.index("volume start-empty ./data")
@@ -114,7 +117,12 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
     assert f"backup restore ./data -n {name}" in (await vault.type("status", code=1)).out
     assert "it lacks its data" in (await vault.type(f"snapshot save {file}2 --volumes", code=1)).err
     assert os.listdir(data) == [".gitkeep"]
+    # The project's files come back too, unless they exist.
+    (vault.path / "compose.yaml").unlink()
+    vault.write(".env", "A=newer")
     await vault.type(f"snapshot restore-volumes {file}")
+    await vault.type(f"compose -p {name} files {tmp_path}/files")
+    assert [(each / ".env").read_text() for each in (vault.path, tmp_path / "files")] == ["A=newer", "A=old"]
     await vault.type("compose up -d")
     assert (await vault.type("compose exec -T app cat /data/rows")).out == "saved"
 

@@ -32,8 +32,8 @@ _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_
 # These are hidden from containers, but are the user's data.
 _NO_STATE: Final = (".ssh", ".kube")
 _REMOTE_FILE_SYSTEMS: Final = re.compile(
-    r"nfs\d?|cifs|smb\d?|ceph|9p|virtiofs|afs|lustre|gfs2|ocfs2|beegfs"
-    # These serve local disks. Most other FUSE file systems are clients, such as sshfs and rclone.
+    r"nfs\d?|cifs|smb\d?|ceph|afs|lustre|gfs2|ocfs2|beegfs"
+    # Most FUSE file systems are clients, such as sshfs and rclone. These few serve local disks.
     r"|fuse(?!blk|\.(mergerfs|bindfs|gocryptfs|shfs|fuse-overlayfs)$).*"
 )
 

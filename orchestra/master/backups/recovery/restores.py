@@ -9,10 +9,12 @@ from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.names import Contents, Subject, Subjects
 from orchestra.master.backups.recovery.selection import Found, live_subjects, look_up
 from orchestra.master.backups.recovery.together import restore_together
+from orchestra.master.backups.restoring import project_files
 from orchestra.master.backups.restoring.history import SourceName, Version
 from orchestra.master.backups.restoring.namespaces import Part, restore_namespace
 from orchestra.master.backups.restoring.sources import SavedSources
 from orchestra.master.backups.restoring.volumes import restore_volumes, stored_objects
+from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.recovery_v1_pb2 import Selection
 
 
@@ -36,17 +38,32 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     if saved_workloads and not running:
         return await _restore_deleted(catalog, found, subject, versions)
     named = [each.saved for each in versions.values()]
+    if (
+        not named
+        and subject.kind in (names.PROJECT, names.NAMESPACE)
+        and await project_files.secrets_in(restore, subject.namespace)
+    ):
+        restore.reporter.print_line(f"No backup has a volume or a folder of {subject}")
+        return await project_files.put_back(restore, subject.namespace)
     if all(each.type == "dump" for each in named):
         advice = (
             f": `orchestra backup restore {subject} dump --output FILE` fetches its dump" if named else ""
         )
         raise OrchestraError(f"no backup has a volume or a folder of {subject}{advice}")
     sources = await _sources(catalog, max(each.backup for each in versions.values()), versions)
+    sources.named_alone = _named_alone(found, versions)
     code = await restore_together(restore, named, lambda: restore_volumes(restore, sources, named))
     for each in sorted(saved_workloads):
         if _moved(each, namespace) not in live:
             restore.reporter.hint(f"`orchestra backup restore {each}` also brings back that deleted workload")
     return code
+
+
+def _named_alone(found: Found, versions: Mapping[SourceName, Version]) -> set[SavedVolume]:
+    own = {
+        name for each, match in found.matches.items() if each.kind == names.VOLUME for name in match.sources
+    }
+    return {version.saved for name, version in versions.items() if name in own}
 
 
 def _moved(subject: Subject, namespace: str) -> Subject:
@@ -78,6 +95,7 @@ async def _restore_deleted(
     catalog: Catalog, found: Found, subject: Subject, versions: Mapping[SourceName, Version]
 ) -> int:
     sources = await _sources(catalog, found.backup, versions)
+    sources.named_alone = _named_alone(found, versions)
     stored = await stored_objects(sources.backup, with_secrets=True)
     claims = [
         catalog.histories[name].title for name in found.saved[subject].sources if name in catalog.histories

@@ -188,12 +188,12 @@ async def offer_volume(restore: Restore, stored: StoredObjects, claim: storage.P
         obstacle = await _free_volume(restore, live, reference)
     if obstacle:
         restore.reporter.warn(
-            f'Warning: backups have no data of claim "{reference.name}". It will wait for its '
-            f'persistentvolume "{name}", which {obstacle}.'
+            f'Warning: claim "{reference.name}" will wait for its persistentvolume "{name}", '
+            f"which {obstacle}."
         )
 
 
-def _ends_with_claim(volume: storage.PersistentVolume) -> bool:
+def ends_with_claim(volume: storage.PersistentVolume) -> bool:
     has_provisioner = csi.is_csi(volume) or volumes.PROVISIONED_BY in volume.metadata.annotations
     return has_provisioner and volume.spec.persistentVolumeReclaimPolicy == "Delete"
 
@@ -202,7 +202,7 @@ async def _create_volume(
     restore: Restore, saved: storage.PersistentVolume | None, claim: core.ObjectReference
 ) -> str:
     # Its storage is gone, or belongs to another cluster, where this one's driver must not erase it.
-    if saved is None or _ends_with_claim(saved):
+    if saved is None or ends_with_claim(saved):
         return "you must provide"
     volume = namespace_plan.without_assigned_fields(saved, "")
     assert isinstance(volume, storage.PersistentVolume)
@@ -220,7 +220,7 @@ async def _free_volume(
     holder = volume.spec.claimRef
     if holder.name and (holder.namespace, holder.name) != (claim.namespace, claim.name):
         return f"belongs to the claim {holder.namespace}/{holder.name}"
-    if volume.metadata.HasField("deletionTimestamp") or (holder.uid and _ends_with_claim(volume)):
+    if volume.metadata.HasField("deletionTimestamp") or (holder.uid and ends_with_claim(volume)):
         return "is being deleted"
     if holder.uid:
         patch = {"metadata": {"annotations": {CLAIM_DELETED: None}}, "spec": {"claimRef": {"uid": None}}}

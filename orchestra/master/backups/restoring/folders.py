@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Sequence
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.master.backups import folder_plan
 from orchestra.master.backups.restic.layout import VolumeInBackup
+from orchestra.master.backups.restoring import folder_volumes
 from orchestra.master.backups.restoring.files import check_restic, open_repository
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.sources import SavedSources, full_copy, warn_of_flaws
@@ -57,6 +58,8 @@ class FolderRestore:
         earlier = await self.sources.earlier(saved) if data.problem else None
         if earlier:
             data = earlier.data
+        if data.folder and data.folder.nfs_server:
+            return
         self._data[saved] = data
         if data.folder is None:
             return
@@ -72,13 +75,36 @@ class FolderRestore:
             data.folder, current, namespace, self.relocation.nodes, node
         )
 
-    async def restore(self, *, overwrite: bool, allows_missing: bool = False) -> None:
-        """Restores the folders whose data is lost, or with `overwrite` all."""
+    async def restore(
+        self, *, overwrite: bool, allows_missing: bool = False, allows_shared: bool = False
+    ) -> None:
+        """Restores the folders whose data is lost, or with `overwrite` all.
+
+        With `allows_shared`, it is no error that a folder keeps its data because others may use it.
+        """
         for saved, data in self._data.items():
             if saved in self._plans or data.folder is None:
-                await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
+                await self._attempt(
+                    saved, self._restore_folder(saved, overwrite, allows_missing, allows_shared)
+                )
 
-    async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
+    async def _refusal_to_share(self, saved: SavedVolume, target: HostFolder) -> tuple[str, bool]:
+        """Returns why only its own name restores a folder, or "", and whether the folder has data."""
+        if saved in self.sources.named_alone:
+            return "", False
+        found = await self._restore.client.has_folder(target)
+        has_data = found.has_data and not found.is_empty
+        is_copy = target.namespace != saved.namespace and found.is_empty
+        if found.is_remote and not is_copy:
+            return self.sources.refusal_to_share(
+                saved, "is on a network mount that another cluster may use"
+            ), has_data
+        other = self.relocation.other_writer(target) if has_data else ""
+        return other and self.sources.refusal_to_share(saved, f"namespace {other} writes to"), has_data
+
+    async def _restore_folder(
+        self, saved: SavedVolume, overwrite: bool, allows_missing: bool, allows_shared: bool
+    ) -> None:
         restore = self._restore
         data = self.sources.all[saved]
         plan = self._plans.get(saved)
@@ -98,6 +124,12 @@ class FolderRestore:
                 raise OrchestraError(lack)
             restore.reporter.warn(f"Warning: {self._title(saved)}: {lack}")
             return
+        refusal, has_data = await self._refusal_to_share(saved, plan.target)
+        if refusal and not (allows_shared and has_data):
+            raise OrchestraError(f"it {refusal}")
+        if refusal:
+            restore.reporter.warn(f"Warning: {self._title(saved)} {refusal}")
+            return
         warn_of_flaws(restore, saved, data)
         try:
             async with asyncio.timeout(restore.request.timeout_seconds or None):
@@ -108,7 +140,12 @@ class FolderRestore:
         kept = f"; its previous data is {result.set_aside}" if result.set_aside else ""
         restore.reporter.print_line(f"{self._title(saved)} is restored at {place}{kept}")
         self._note_restored(saved)
-        if data.folder and data.folder.is_volume and (plan.lost_nodes or plan.old_paths):
+        is_moved = data.folder and data.folder.is_volume and (plan.lost_nodes or plan.old_paths)
+        if (
+            data.folder
+            and is_moved
+            and not await folder_volumes.follow(restore, data.folder.title, plan.target)
+        ):
             restore.reporter.warn(f"Warning: claim {data.folder.title} needs a PersistentVolume for {place}")
 
     async def _is_own(self, plan: folder_plan.FolderPlan) -> bool:
@@ -158,6 +195,19 @@ class FolderRestore:
         folder = self._data[saved].folder
         assert folder is not None
         self.relocation.add_folder(saved, folder, self._plans[saved])
+
+    def copy_of_claim(self, name: str) -> HostFolder | None:
+        """Returns where the copy of a claim's folder goes, if it is restored into another namespace."""
+        for saved, plan in self._plans.items():
+            folder = self._data[saved].folder
+            if (
+                folder
+                and folder.is_volume
+                and folder.title == name
+                and plan.target.namespace != saved.namespace
+            ):
+                return plan.target
+        return None
 
     def old_paths(self) -> list[str]:
         """Returns the paths that the relocation replaces."""

@@ -14,13 +14,15 @@ from orchestra.base.versions import release_of
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
 from orchestra.master.backups.restoring import claims as restored_claims
+from orchestra.master.backups.restoring import folder_volumes, project_files
 from orchestra.master.backups.restoring.files import check_restic
 from orchestra.master.backups.restoring.folders import FolderRestore
 from orchestra.master.backups.restoring.objects import RestoredObjects, restore_managers
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.sources import SavedSources
+from orchestra.master.backups.restoring.storage import StorageRestore
 from orchestra.master.backups.restoring.volumes import stored_objects
-from orchestra.master.backups.restoring.workloads import Relocation
+from orchestra.master.backups.restoring.workloads import Relocation, readable
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import place_of
@@ -39,7 +41,8 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.network.ranges import KUBERNETES, service_networks
 from orchestra.objects.volumes import AWAITS_DATA, RESTORING
-from orchestra.objects.volumes.backups import OPTED_OUT, SavedVolume, choice_of, settings_of
+from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.inventory import INVENTORY_KINDS, data_sources
 from orchestra.pb import core, storage
 from orchestra.store.replication.backups.backup import check_backup
 
@@ -135,6 +138,7 @@ class _NamespaceRestore:
         self._replaces_data = restore.request.overwrite or part is not None
         self._relocation = folders.relocation
         self._volumes = self._sources.all
+        self._storage = StorageRestore(restore, self._sources, stored)
         self._objects = RestoredObjects(restore, self._name)
         self._is_new_namespace = False
         self._failures = 0
@@ -169,7 +173,9 @@ class _NamespaceRestore:
         for each in claims:
             if saved := with_data.get(each.old_uid):
                 await self._attempt(each, self._restore_claim(each, saved))
-        await folders.restore(overwrite=self._replaces_data, allows_missing=restore.request.allow_empty)
+        await folders.restore(
+            overwrite=self._replaces_data, allows_missing=restore.request.allow_empty, allows_shared=True
+        )
         if self._failures > failures_before or folders.failures:
             restore.reporter.warn(
                 "error: no workload is created while data is missing: fix this, and run it again"
@@ -186,7 +192,7 @@ class _NamespaceRestore:
             restore.reporter.print_line(
                 "Objects and claims that exist are kept as they are. --overwrite replaces them."
             )
-        return 1 if self._failures else 0
+        return 1 if self._failures else await project_files.put_back(restore, self._old_name)
 
     async def _attempt(self, planned: PlannedObject, step: Awaitable[None]) -> None:
         try:
@@ -202,6 +208,8 @@ class _NamespaceRestore:
         It prepares the other claims for creation. Raises: OrchestraError if data is missing.
         """
         request = self._restore.request
+        inventory = data_sources({kind.resource: readable(self._stored, kind) for kind in INVENTORY_KINDS})
+        left_out = {each.saved: each.left_out for each in inventory}
         found = {}
         for each in claims:
             claim = each.obj
@@ -209,18 +217,17 @@ class _NamespaceRestore:
             saved = self._sources.of_claim(self._old_name, claim.metadata.name, claim.spec.volumeName)
             data = self._volumes.get(saved)
             volume = self._stored.get(PERSISTENT_VOLUME, "", saved.volume) if saved.volume else None
-            if data is not None and not data.problem:
+            if data is not None and await self._storage.keeps_storage(saved):
+                self._warnings += self._storage.advice(saved, replaces_data=self._replaces_data)
+            elif volume is not None and (copy := self._folders.copy_of_claim(saved.claim)):
+                claim.spec.volumeName = await folder_volumes.create_copy(self._restore, volume, copy)
+            elif data is not None and not data.problem:
                 found[each.old_uid] = saved
                 if data.reference:
                     check_restic(self._backup)
             elif volume is not None and volumes.is_provisioned(volume):
-                if (
-                    data is None
-                    and choice_of(settings_of(claim.metadata) | settings_of(volume.metadata)) is False
-                ):
-                    self._restore.reporter.warn(
-                        f'Warning: claim "{saved.claim}" gets no data, because {OPTED_OUT}'
-                    )
+                if data is None and (why := left_out.get(saved)):
+                    self._restore.reporter.warn(f'Warning: claim "{saved.claim}" gets no data, because {why}')
                 elif not request.allow_empty:
                     why = data.problem if data else "it was taken without volumes"
                     raise OrchestraError(
@@ -304,6 +311,11 @@ class _NamespaceRestore:
         restore = self._restore
         claim = restore.claim(self._name, saved.claim)
         assert isinstance(planned.obj, storage.PersistentVolumeClaim)
+        next_state = AWAITS_OWNERS if planned.owners else None
+        if await self._storage.handles(saved):
+            await self._storage.restore(saved, is_wanted=True, next_state=next_state)
+            await self._objects.get(planned)
+            return
         is_new = False
         if planned.old_uid not in self._objects.live:
             is_new = await restored_claims.create_claim(restore, self._stored, planned.obj)
@@ -317,7 +329,6 @@ class _NamespaceRestore:
             claim, self._stored, saved, self._relocation.node_for_claim(saved)
         )
         node = await self._relocation.node_for_volume(claim, saved)
-        next_state = AWAITS_OWNERS if planned.owners else None
         await restored_claims.restore_data(
             restore, claim, self._sources, saved, node, is_new=is_new, next_state=next_state
         )

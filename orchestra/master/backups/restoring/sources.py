@@ -59,6 +59,8 @@ class SavedSources:
         self._restore = restore
         self.backup = backup
         self.all = volumes_of(backup.file)
+        # Those that the user has named themselves, and not by their application or namespace.
+        self.named_alone: set[SavedVolume] = set()
         self._from_others: dict[SavedVolume, LocalBackup] = {}
         self._by_earlier_name: dict[str, Mapping[SavedVolume, VolumeInBackup]] = {}
 
@@ -112,6 +114,10 @@ class SavedSources:
             "it was created again since its backup, and lacks the saved data. To restore that, and to set "
             f"aside what was written since, run:\n  {self.command_for(saved)}"
         )
+
+    def refusal_to_share(self, saved: SavedVolume, sharer: str = "another cluster may use") -> str:
+        """Returns why data that is not `named_alone` stays as it is. It follows the data's description."""
+        return f"keeps its data, which {sharer} too. To replace that, run:\n  {self.command_for(saved)}"
 
     async def named(self, name: str, *, is_dump: bool = False) -> list[SavedVolume]:
         """Returns the source in the command's namespace. A claim that was recreated may have several."""

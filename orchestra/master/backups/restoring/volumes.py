@@ -7,16 +7,18 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.master.backups.namespace_plan import without_assigned_fields
 from orchestra.master.backups.restoring import claims as restored_claims
+from orchestra.master.backups.restoring import project_files
 from orchestra.master.backups.restoring.files import LocalBackup, check_restic, key_file_of, open_repository
 from orchestra.master.backups.restoring.folders import FolderRestore
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.sources import NO_VOLUMES, SavedSources
+from orchestra.master.backups.restoring.storage import StorageRestore
 from orchestra.master.backups.restoring.workloads import Relocation
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import snapshots
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import storage
 from orchestra.pb.trust_v1_pb2 import Keyring
 from orchestra.security.access.backup_keys import read_trust, restored_keys
@@ -52,11 +54,15 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
     def report_failure(saved: SavedVolume, reason: object) -> None:
         nonlocal failures
         failures += 1
-        restore.reporter.warn(f"error: claim {claim_of(saved).namespace}/{saved.claim}: {reason}")
+        folder = sources.all[saved].folder
+        title = describe(saved, folder) if folder else f"claim {claim_of(saved).namespace}/{saved.claim}"
+        restore.reporter.warn(f"error: {title}: {reason}")
 
+    mounted = StorageRestore(restore, sources, stored)
+    on_storage = [each for each in chosen if await mounted.handles(each)]
     # Whether this command has created the claim, for each one that gets data.
     wanted: dict[SavedVolume, bool] = {}
-    for saved in (each for each in chosen if each.type == "volume"):
+    for saved in (each for each in chosen if each.type == "volume" and each not in on_storage):
         try:
             if not named and not await _is_lost(restore, sources, saved):
                 continue
@@ -74,9 +80,17 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
             relocation.add_claim(saved)
         except OrchestraError as error:
             report_failure(saved, error)
+    for saved in on_storage:
+        try:
+            await mounted.restore(saved, is_wanted=bool(named))
+        except OrchestraError as error:
+            report_failure(saved, error)
     await relocation.move_workloads(only_restored=bool(named))
     sources.mention_dumps(chosen)
-    return 1 if failures or folders.failures else 0
+    if failures or folders.failures:
+        return 1
+    # Files in a project's folder would make it look restored, so they come last.
+    return await project_files.put_back(restore, named[0].namespace if named else request.namespace)
 
 
 async def stored_objects(backup: LocalBackup, *, with_secrets: bool) -> StoredObjects:
@@ -102,6 +116,7 @@ async def named_sources(sources: SavedSources, names: Sequence[str]) -> list[Sav
             claim = stored.get(PERSISTENT_VOLUME_CLAIM, found[0].namespace, name)
             found = [each for each in found if claim and each.volume == claim.spec.volumeName] or found
         chosen.append(found[-1])
+    sources.named_alone.update(chosen)
     return chosen
 
 

@@ -46,7 +46,6 @@ from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.inventory import (
     INVENTORY_KINDS,
-    INVENTORY_LABELS,
     WORKLOAD_KINDS,
     data_sources,
 )
@@ -58,7 +57,7 @@ _DELETION_ROUNDS = 10
 
 
 async def _list(client: Client, kind: Kind[ObjectT]) -> Sequence[ObjectT]:
-    return (await client.list(kind, "", labels=INVENTORY_LABELS.get(kind.resource, ""))).items
+    return (await client.list(kind, "")).items
 
 
 async def live_objects(client: Client) -> dict[str, Sequence[ApiObject]]:
@@ -88,6 +87,7 @@ class Relocation:
         self._folders = {each.saved: each.folder for each in data_sources(live) if each.folder}
         self._claims: dict[tuple[str, str], NodeData] = {}
         self._places: dict[NodeData, str] = {}
+        self._pods: Sequence[core.Pod] = ()
         self._were_public: set[str] = set()
         self._in_backup: set[NodeData] = set()
         # The data that this command has restored, or has found intact.
@@ -127,11 +127,16 @@ class Relocation:
                 if obj.metadata.name not in known and not _has_ended(obj):
                     obj.metadata.namespace = namespace
                     pods.append(folder_plan.pod_of(obj))
+        self._pods = pods
         data = set(self._claims.values())
         data |= {self._of_folder(each.namespace, each) for each in self._folders.values() if each.nodes}
         for saved, content in self._sources.all.items():
             namespace = self.namespace_for(saved.namespace) if saved.namespace == old else saved.namespace
-            if content.folder and (saved.namespace == old or self.live_folder(saved, content.folder)):
+            if (
+                content.folder
+                and content.folder.nodes
+                and (saved.namespace == old or self.live_folder(saved, content.folder))
+            ):
                 self._in_backup.add(self._of_saved_folder(saved, content.folder))
             elif claim := self._claims.get((namespace, saved.claim)):
                 self._in_backup.add(claim)
@@ -166,6 +171,16 @@ class Relocation:
         ]
         return same[0] if len(same) == 1 else None
 
+    def other_writer(self, folder: HostFolder) -> str:
+        """Returns another namespace that writes to a folder outside of Compose projects, or ""."""
+        if is_within(folder.title, "."):
+            return ""
+        others = (each for each in self._folders.values() if each.namespace != folder.namespace)
+        inside = (
+            each for each in others if folder.nodes[0] in each.nodes and is_within(each.path, folder.path)
+        )
+        return min((each.namespace for each in inside if not each.is_read_only), default="")
+
     def is_in_use(self, folder: HostFolder) -> bool:
         """Whether any workload on a folder's node has data in it or around it."""
         return any(
@@ -177,7 +192,12 @@ class Relocation:
     def node_for_claim(self, saved: SavedVolume) -> str:
         """Returns "" if no node fits."""
         data = self._claims.get((self.namespace_for(saved.namespace), saved.claim))
-        return self._restore.request.to_node or (self._places[data] if data else "")
+        if data is None:
+            # The backup has it from NFS or CSI storage, so it had no node.
+            data = NodeData(self.namespace_for(saved.namespace), "", saved.claim)
+            placed = [each._replace(node=node) for each, node in self._places.items()]
+            return self._restore.request.to_node or new_nodes([data, *placed], self.nodes, self._pods)[data]
+        return self._restore.request.to_node or self._places[data]
 
     async def node_for_volume(self, claim: ClaimedVolume, saved: SavedVolume) -> str:
         """Like `node_for_claim`, for a claim that has a volume by now. That stays on its node if it can."""

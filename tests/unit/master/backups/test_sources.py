@@ -11,6 +11,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes import backups
 from orchestra.objects.volumes.dumps import command_of, dumping_pods
+from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb import apps, batch, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
@@ -119,6 +120,20 @@ def test_a_cron_jobs_folder_is_saved_between_its_runs():
     template.spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/reports"
     template.spec.containers.add().volumeMounts.add(name="data", mountPath="/data")
     assert not folders([cron_job])["/srv/reports"].left_out
+
+
+def test_a_stopped_workloads_folder_is_saved_where_its_pod_has_had_it():
+    deployment = apps.Deployment(metadata={"namespace": "shop", "name": "db"})
+    spec = deployment.spec.template.spec
+    spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/db"
+    spec.containers.add().volumeMounts.add(name="data", mountPath="/data")
+    assert "node is unknown" in folders([deployment, *NODES])["/srv/db"].left_out
+    record = FolderRecord("n2", "/srv/db", uses=("db",))
+    records = core.ConfigMap(
+        metadata={"namespace": "shop", "name": RECORDS}, data={record.key: record.encode()}
+    )
+    (found,) = sources_of([deployment, records, *NODES])
+    assert (found.left_out, found.node, found.folder.is_optional) == ("", "n2", True)
 
 
 def test_both_folders_of_a_partly_moved_project_are_saved():
