@@ -72,7 +72,7 @@ async def test_pods_wait_for_the_data_of_a_new_claim_even_after_a_failed_restore
             return {each.involvedObject.name.partition("-")[0] for each in waiting} == nodes.keys()
 
         await until_objects(site.client, EVENT, "default", are_both_waiting)
-        await site.type(restore)
+        await site.type(restore.removesuffix(" data"))
         data = await site.data("default", "data")
         for name in nodes:
             assert await until((data / name).read_text, retry_on=FileNotFoundError) == "saved"

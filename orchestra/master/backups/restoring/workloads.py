@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Self, cast
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
@@ -52,6 +53,8 @@ from orchestra.objects.volumes.inventory import (
 from orchestra.objects.workloads.jobs import finished_condition
 from orchestra.pb import batch, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
+from orchestra.pb.trust_v1_pb2 import Keyring
+from orchestra.store.replication.backups.backup import store_in_backup
 
 _DELETION_ROUNDS = 10
 
@@ -100,6 +103,11 @@ class Relocation:
     async def survey(cls, restore: Restore, sources: SavedSources, stored: StoredObjects, old: str) -> Self:
         """`old` is a namespace of the backup whose claims and workloads the cluster may lack, or ""."""
         relocation = cls(restore, sources, await live_objects(restore.client))
+        bound = {each.spec.volumeName for each in relocation._of_kind(PERSISTENT_VOLUME_CLAIM)}
+        for volume in relocation._of_kind(PERSISTENT_VOLUME):
+            if volume.metadata.name in bound:
+                relocation._add_claim(volume.spec.claimRef.namespace, volume)
+        await relocation._add_saved_claims(stored, old)
         relocation._place(stored, old)
         return relocation
 
@@ -109,19 +117,32 @@ class Relocation:
     def namespace_for(self, old: str) -> str:
         return self._restore.request.to_namespace or old
 
+    async def _add_saved_claims(self, stored: StoredObjects, old: str) -> None:
+        """Adds the claims that have no volume now, each as the backup with its data has it."""
+        wanted: dict[Path, dict[str, str]] = defaultdict(dict)
+        for saved in self._sources.all:
+            namespace = self.namespace_for(saved.namespace)
+            if (
+                saved.type == "volume"
+                and old in ("", saved.namespace)
+                and (namespace, saved.claim) not in self._claims
+            ):
+                wanted[self._sources.backup_of(saved).file][saved.volume] = namespace
+        for file, namespaces in wanted.items():
+            is_own = file == self._sources.backup.file
+            objects = (
+                stored if is_own else StoredObjects(await asyncio.to_thread(store_in_backup, file), Keyring())
+            )
+            for volume in readable(objects, PERSISTENT_VOLUME):
+                if volume.metadata.name in namespaces:
+                    self._add_claim(namespaces[volume.metadata.name], volume)
+
     def _place(self, stored: StoredObjects, old: str) -> None:
-        bound = {each.spec.volumeName for each in self._of_kind(PERSISTENT_VOLUME_CLAIM)}
-        for volume in self._of_kind(PERSISTENT_VOLUME):
-            if volume.metadata.name in bound:
-                self._add_claim(volume.spec.claimRef.namespace, volume)
         kinds: tuple[Kind, ...] = (POD, *WORKLOAD_KINDS)
         objects = [each for kind in kinds for each in self._of_kind(kind) if not _has_ended(each)]
         pods = [folder_plan.pod_of(each) for each in objects]
         if old:
             namespace = self.namespace_for(old)
-            for volume in readable(stored, PERSISTENT_VOLUME):
-                if SavedVolume(old, volume.spec.claimRef.name, volume.metadata.name) in self._sources.all:
-                    self._add_claim(namespace, volume)
             known = {each.metadata.name for each in pods if each.metadata.namespace == namespace}
             for obj in (each for kind in kinds for each in readable(stored, kind, old)):
                 if obj.metadata.name not in known and not _has_ended(obj):
