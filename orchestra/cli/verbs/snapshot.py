@@ -151,7 +151,7 @@ COMMANDS = (
                     Flag("no-images", "Leave out the images that were pushed to the masters.", type="bool"),
                     Flag(
                         "volumes",
-                        "Also save volumes, the folders of Compose projects, and dumps. Pods pause briefly.",
+                        "Also save the data that `backup enable --dry-run` lists. Pods pause briefly.",
                         type="bool",
                     ),
                     NO_HEADERS,

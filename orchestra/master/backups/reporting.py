@@ -17,8 +17,11 @@ from orchestra.master.backups.ledger import entries, listing
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
+from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.findings.missing_data import GoodBackup
+from orchestra.objects.kinds import POD, SECRET
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS, DataSource, data_sources
+from orchestra.objects.volumes.project_files import projects_without_files
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.informer import Informers
@@ -91,6 +94,8 @@ class BackupReporter:
         now = self.clock.wall_ns() // NS_PER_SECOND
         if not report.is_paused:
             report.notes.extend(listing.notes(inventory, ledger, settings, self.masters, now))
+        if settings is not None:
+            report.notes.extend(await _notes_on_projects(informers))
         if request.with_sources:
             activity = report.activity if report.HasField("activity") else None
             report.sources.extend(
@@ -118,6 +123,13 @@ class BackupReporter:
             if not entries.emptied_sources(ledger, name):
                 raise BadRequest(f'`orchestra backup status` does not list "{name[:320]}" as Emptied')
         return pb.BackUpResponse(ticket=await progress.add_request(self.store, request, ledger))
+
+
+async def _notes_on_projects(informers: Informers) -> list[str]:
+    await informers.of(SECRET).synced.wait()
+    projects = projects_without_files(informers.of(POD).list(), informers.of(SECRET).list())
+    names = abbreviate_names(projects)
+    return [f"Backups lack the Compose files of {names} until its next `compose up`."] if projects else []
 
 
 async def current_inventory(informers: Informers) -> list[DataSource]:

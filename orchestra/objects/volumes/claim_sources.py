@@ -113,6 +113,8 @@ class _VolumeData:
             known = nodes.of_folder(volume.spec.claimRef.namespace, host_paths.path_of_volume(volume))
             own_nodes = _pinned_node(volume) or used or known
             source = self._source(choices, min(own_nodes, default=""))
+            if self._claim is None and nodes.names and nodes.names.isdisjoint(own_nodes):
+                source = source._replace(left_out="it has neither a claim nor a node")
             if source.left_out or not own_nodes:
                 yield source._replace(left_out=source.left_out or f"{UNKNOWN_NODE}: give it a nodeAffinity")
             else:

@@ -2,11 +2,12 @@
 
 import json
 import posixpath
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes.folders import is_system_path
 from orchestra.objects.volumes.host_paths import can_hold_data
 from orchestra.pb import core
@@ -73,3 +74,14 @@ def origin_of(secret: core.Secret) -> FilesOrigin | None:
     except (ValueError, TypeError, RecursionError):
         return None
     return origin if isinstance(origin.folder, str) and isinstance(origin.machine, str) else None
+
+
+def projects_without_files(pods: Iterable[core.Pod], secrets: Iterable[core.Secret]) -> list[str]:
+    """Returns the projects that were last deployed by a release which kept no files."""
+
+    def projects(objects: Iterable[core.Pod | core.Secret]) -> set[tuple[str, str]]:
+        labelled = (each.metadata for each in objects if PROJECT_LABEL in each.metadata.labels)
+        return {(each.namespace, each.labels[PROJECT_LABEL]) for each in labelled}
+
+    with_files = projects(each for each in secrets if FILES_LABEL in each.metadata.labels)
+    return sorted({name for _, name in projects(pods) - with_files})

@@ -46,7 +46,7 @@ async def _run(call: StreamCall, command: CopyCommand, worker: PodWorker) -> Cop
     command.source = str(path)
     records = FolderRecords(context.settings.data_dir, worker.pod.metadata.namespace)
     home = await asyncio.to_thread(records.cache_home, command.mount.identity)
-    is_restore = command.verb in (CopyCommand.IMPORT, CopyCommand.RECOVER)
+    is_restore = command.verb not in (CopyCommand.EXPORT, CopyCommand.BACK_UP)
     # Full storage evicts no pod.
     thresholds = (
         () if is_restore else await asyncio.to_thread(disk_thresholds, home, context.settings.eviction)

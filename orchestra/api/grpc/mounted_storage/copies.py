@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from itertools import filterfalse
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import run_to_completion
@@ -85,12 +86,13 @@ async def save(
     command: CopyCommand,
     data: AsyncIterator[bytes] | None,
 ) -> _Outputs:
-    """Runs an EXPORT or a BACK_UP."""
+    """Runs an EXPORT, a BACK_UP or a PUT_PATH, while the pods keep running."""
     if target.claim:
         claim = await objects.get(PERSISTENT_VOLUME_CLAIM, target.namespace, target.claim)
         if volumes.why_awaits_data(claim):
             raise BadRequest("it is being restored")
     users = await pods.users_of(objects, target)
+    await pods.delete_abandoned(objects, users)
     async with contextlib.AsyncExitStack() as stack:
         pod = _best_pod(hub, target, users)
         if pod is None:
@@ -127,9 +129,9 @@ async def restore(
         if target.claim:
             await stack.enter_async_context(_held(objects, target))
             await _stop_pods(objects, target, force=request.force)
-        elif users := await pods.users_of(objects, target):
+        elif user := next(filterfalse(pods.is_mount_pod, await pods.users_of(objects, target)), None):
             # Without a claim, nothing would keep its replacement from starting.
-            raise BadRequest(f"pod {users[0].metadata.name} mounts it: stop its application first")
+            raise BadRequest(f"pod {user.metadata.name} mounts it: stop its application first")
         pod = await stack.enter_async_context(pods.mounted(objects, target, yields=False))
         if request.spares_files:
             looking = await _addressed(hub, objects, target, pod, CopyCommand(verb=CopyCommand.LOOK))

@@ -5,7 +5,8 @@ A mount pod passes admission like any other, so it reaches only what its namespa
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+import secrets
+from collections.abc import AsyncIterator, Iterable
 from typing import Final, NamedTuple
 
 from orchestra.aio.waiting import cancel_and_forget, run_to_completion
@@ -24,6 +25,8 @@ _MOUNT_SECONDS: Final = 90
 # A mount pod that a leader has left behind ends by itself.
 _LIFETIME_SECONDS: Final = 3 * 86400
 _NAME: Final = "mount"
+# The value of MOUNT_POD, by which a leader tells its own pods from those that an earlier one has left.
+_PROCESS: Final = secrets.token_hex(4)
 # The least that container runtimes accept, for a ResourceQuota that demands resources.
 _RESOURCES: Final = {"cpu": {"string": "10m"}, "memory": {"string": "16Mi"}}
 
@@ -80,12 +83,18 @@ async def delete_pod(objects: ObjectStore, pod: core.Pod) -> None:
         await objects.delete(POD, pod.metadata.namespace, pod.metadata.name, options)
 
 
+async def delete_abandoned(objects: ObjectStore, pods: Iterable[core.Pod]) -> None:
+    for pod in pods:
+        if pod.metadata.labels.get(MOUNT_POD, _PROCESS) != _PROCESS:
+            await delete_pod(objects, pod)
+
+
 def mount_pod(storage: Storage, model: core.PodSpec) -> core.Pod:
     """Returns a pod that the level `restricted` admits, for the nodes on which `model` may run."""
     pod = core.Pod()
     pod.metadata.generateName = "backup-mount-"
     pod.metadata.namespace = storage.namespace
-    pod.metadata.labels[MOUNT_POD] = "true"
+    pod.metadata.labels[MOUNT_POD] = _PROCESS
     pod.metadata.annotations.update({STATE_PREFIX + _NAME: STOPPED, AUTO_REMOVE: "true"})
     spec = pod.spec
     spec.restartPolicy = "Never"

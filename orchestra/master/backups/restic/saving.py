@@ -111,7 +111,7 @@ class ResticBackup:
         is_healing = source.HasField("damage") and not (source.damage.files and entries.is_emptied(source))
         if is_healing:
             # Most of a damaged file still restores, which matters most when the node is lost.
-            if not data.node or not is_ready(await client.get(NODE, "", data.node)):
+            if data.node and not is_ready(await client.get(NODE, "", data.node)):
                 raise OrchestraError("its node is not ready")
             await scrubbing.set_damaged_files_aside(repository, source)
         await repository.repair_index(only_if_interrupted=not is_healing)

@@ -75,36 +75,33 @@ class FolderRestore:
             data.folder, current, namespace, self.relocation.nodes, node
         )
 
-    async def restore(
-        self, *, overwrite: bool, allows_missing: bool = False, allows_shared: bool = False
-    ) -> None:
-        """Restores the folders whose data is lost, or with `overwrite` all.
-
-        With `allows_shared`, it is no error that a folder keeps its data because others may use it.
-        """
+    async def restore(self, *, overwrite: bool, allows_missing: bool = False) -> None:
+        """Restores the folders whose data is lost, or with `overwrite` all."""
         for saved, data in self._data.items():
             if saved in self._plans or data.folder is None:
-                await self._attempt(
-                    saved, self._restore_folder(saved, overwrite, allows_missing, allows_shared)
-                )
+                await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
 
-    async def _refusal_to_share(self, saved: SavedVolume, target: HostFolder) -> tuple[str, bool]:
-        """Returns why only its own name restores a folder, or "", and whether the folder has data."""
+    async def _keeps_shared(self, saved: SavedVolume, target: HostFolder) -> bool:
+        """Whether a folder stays as it is, because others may use it and the user has not named it."""
         if saved in self.sources.named_alone:
-            return "", False
+            return False
         found = await self._restore.client.has_folder(target)
-        has_data = found.has_data and not found.is_empty
         is_copy = target.namespace != saved.namespace and found.is_empty
-        if found.is_remote and not is_copy:
-            return self.sources.refusal_to_share(
-                saved, "is on a network mount that another cluster may use"
-            ), has_data
-        other = self.relocation.other_writer(target) if has_data else ""
-        return other and self.sources.refusal_to_share(saved, f"namespace {other} writes to"), has_data
+        is_remote = found.is_remote and not is_copy
+        if found.is_empty or found.is_missing:
+            if is_remote:
+                raise OrchestraError(
+                    "it lacks its data, and is on a network mount that another cluster may use too. To "
+                    f"restore it there, run:\n  {self.sources.command_for(saved)}"
+                )
+            return False
+        if is_remote:
+            self.sources.keep_shared(saved, self._title(saved))
+        elif other := self.relocation.other_writer(target):
+            self.sources.keep_shared(saved, self._title(saved), f"namespace {other} writes to")
+        return saved in self.sources.kept_shared
 
-    async def _restore_folder(
-        self, saved: SavedVolume, overwrite: bool, allows_missing: bool, allows_shared: bool
-    ) -> None:
+    async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
         restore = self._restore
         data = self.sources.all[saved]
         plan = self._plans.get(saved)
@@ -124,11 +121,8 @@ class FolderRestore:
                 raise OrchestraError(lack)
             restore.reporter.warn(f"Warning: {self._title(saved)}: {lack}")
             return
-        refusal, has_data = await self._refusal_to_share(saved, plan.target)
-        if refusal and not (allows_shared and has_data):
-            raise OrchestraError(f"it {refusal}")
-        if refusal:
-            restore.reporter.warn(f"Warning: {self._title(saved)} {refusal}")
+        if await self._keeps_shared(saved, plan.target):
+            self._note_restored(saved)
             return
         warn_of_flaws(restore, saved, data)
         try:

@@ -173,9 +173,7 @@ class _NamespaceRestore:
         for each in claims:
             if saved := with_data.get(each.old_uid):
                 await self._attempt(each, self._restore_claim(each, saved))
-        await folders.restore(
-            overwrite=self._replaces_data, allows_missing=restore.request.allow_empty, allows_shared=True
-        )
+        await folders.restore(overwrite=self._replaces_data, allows_missing=restore.request.allow_empty)
         if self._failures > failures_before or folders.failures:
             restore.reporter.warn(
                 "error: no workload is created while data is missing: fix this, and run it again"
@@ -217,16 +215,18 @@ class _NamespaceRestore:
             saved = self._sources.of_claim(self._old_name, claim.metadata.name, claim.spec.volumeName)
             data = self._volumes.get(saved)
             volume = self._stored.get(PERSISTENT_VOLUME, "", saved.volume) if saved.volume else None
+            copy = self._folders.copy_of_claim(saved.claim)
             if data is not None and await self._storage.keeps_storage(saved):
-                self._warnings += self._storage.advice(saved, replaces_data=self._replaces_data)
-            elif volume is not None and (copy := self._folders.copy_of_claim(saved.claim)):
+                self._storage.report_kept(saved, replaces_data=self._replaces_data)
+            elif volume is not None and copy is not None:
                 claim.spec.volumeName = await folder_volumes.create_copy(self._restore, volume, copy)
             elif data is not None and not data.problem:
                 found[each.old_uid] = saved
                 if data.reference:
                     check_restic(self._backup)
             elif volume is not None and volumes.is_provisioned(volume):
-                if data is None and (why := left_out.get(saved)):
+                why = left_out.get(saved)
+                if data is None and why:
                     self._restore.reporter.warn(f'Warning: claim "{saved.claim}" gets no data, because {why}')
                 elif not request.allow_empty:
                     why = data.problem if data else "it was taken without volumes"

@@ -61,6 +61,7 @@ class SavedSources:
         self.all = volumes_of(backup.file)
         # Those that the user has named themselves, and not by their application or namespace.
         self.named_alone: set[SavedVolume] = set()
+        self.kept_shared: set[SavedVolume] = set()
         self._from_others: dict[SavedVolume, LocalBackup] = {}
         self._by_earlier_name: dict[str, Mapping[SavedVolume, VolumeInBackup]] = {}
 
@@ -115,9 +116,12 @@ class SavedSources:
             f"aside what was written since, run:\n  {self.command_for(saved)}"
         )
 
-    def refusal_to_share(self, saved: SavedVolume, sharer: str = "another cluster may use") -> str:
-        """Returns why data that is not `named_alone` stays as it is. It follows the data's description."""
-        return f"keeps its data, which {sharer} too. To replace that, run:\n  {self.command_for(saved)}"
+    def keep_shared(self, saved: SavedVolume, title: str, sharer: str = "another cluster may use") -> None:
+        """Reports that a source stays as it is, because it is not `named_alone`."""
+        self.kept_shared.add(saved)
+        self._restore.reporter.print_line(
+            f"{title} keeps its data, which {sharer} too. To replace that, run:\n  {self.command_for(saved)}"
+        )
 
     async def named(self, name: str, *, is_dump: bool = False) -> list[SavedVolume]:
         """Returns the source in the command's namespace. A claim that was recreated may have several."""

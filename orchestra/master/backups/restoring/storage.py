@@ -86,14 +86,16 @@ class StorageRestore:
             return not volumes.why_awaits_data(live) and await self.handles(saved)
         return self._can_rebind(saved) or await self._new_class(saved) is None
 
-    def advice(self, saved: SavedVolume, *, replaces_data: bool) -> list[str]:
-        """Returns the warnings for a claim that `keeps_storage`."""
+    def report_kept(self, saved: SavedVolume, *, replaces_data: bool) -> None:
+        """Tells the user about a claim that `keeps_storage`."""
         if self._claim(saved).namespace != saved.namespace:
-            return [f'claim "{saved.claim}" gets no data, unless --storage-class gives it a new volume']
-        return [f"{describe(saved)} {self._sources.refusal_to_share(saved)}"] if replaces_data else []
+            text = f'claim "{saved.claim}" gets no data, unless --storage-class gives it a new volume'
+            self._restore.reporter.warn(f"Warning: {text}")
+        elif replaces_data:
+            self._sources.keep_shared(saved, describe(saved))
 
     async def restore(self, saved: SavedVolume, *, is_wanted: bool, next_state: str | None = None) -> None:
-        """Without `is_wanted`, only a claim that pods wait for gets data. `fill` describes `next_state`."""
+        """Without `is_wanted`, a deleted claim returns only if pods wait. `fill` describes `next_state`."""
         restore = self._restore
         data = self._sources.all[saved]
         claim = self._claim(saved)
@@ -111,13 +113,12 @@ class StorageRestore:
                 )
                 return
             live = await self._create_claim(saved)
-        is_new = live is not None and bool(volumes.why_awaits_data(live))
+        is_recreated = live is not None and await self._is_recreated(live, saved)
+        is_new = live is not None and is_recreated and bool(volumes.why_awaits_data(live))
         if not is_named and not is_new:
-            if is_wanted:
-                raise OrchestraError(f"it {self._sources.refusal_to_share(saved)}")
-            if live is not None and await self._is_recreated(live, saved):
+            if is_recreated:
                 raise OrchestraError(self._sources.refusal_to_overwrite(saved))
-            restore.reporter.print_line(f"{title} {self._sources.refusal_to_share(saved)}")
+            self._sources.keep_shared(saved, title)
             return
         if data.problem:
             raise OrchestraError(f"the backup lacks it: {data.problem}. {await self._sources.advice(saved)}")

@@ -87,6 +87,8 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
             report_failure(saved, error)
     await relocation.move_workloads(only_restored=bool(named))
     sources.mention_dumps(chosen)
+    if named and all(each in sources.kept_shared or each.type == "dump" for each in named):
+        raise OrchestraError("nothing was restored")
     if failures or folders.failures:
         return 1
     # Files in a project's folder would make it look restored, so they come last.

@@ -6,7 +6,14 @@ import pytest
 
 from orchestra.cli.compose.control.saved_files import local_path
 from orchestra.compose.conversion import plan_down
-from orchestra.objects.volumes.project_files import FilesOrigin, files_in, is_harmless_place, origin_of
+from orchestra.objects.volumes.project_files import (
+    FilesOrigin,
+    files_in,
+    is_harmless_place,
+    origin_of,
+    projects_without_files,
+)
+from orchestra.pb import core
 from tests.unit.compose.conversion.converting import HOME, run, service
 
 TEXT = """services:
@@ -33,6 +40,13 @@ def test_all_files_are_in_one_secret_and_in_nothing_else():
     assert [each for each in result.stored if b"also-made-up" in each.SerializeToString()] == [
         each for each in result.stored if each.metadata.name == secret.metadata.name
     ]
+
+
+def test_a_project_of_an_earlier_release_is_known_to_lack_its_files():
+    for keeps_files, expected in ((False, ["shop"]), (True, [])):
+        result = run(TEXT, files=FILES, keeps_files=keeps_files)
+        pod = core.Pod(metadata={"namespace": "shop", "labels": result.template("app").metadata.labels})
+        assert projects_without_files([pod], result.all("Secret").values()) == expected
 
 
 def test_a_file_that_does_not_fit_is_named():
