@@ -92,7 +92,9 @@ async def _run_task(session: Session, name: str, verb: str, node: str = "", snap
 async def _move(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
     if storage_class := getattr(session.options, "class"):
-        return await _run_task(session, claim, RECLASS, session.options.to, storage_class)
+        await _run_task(session, claim, RECLASS, session.options.to, storage_class)
+        session.hint(f"If a manifest names the class of this claim, change it to {storage_class}.")
+        return 0
     if not session.options.to:
         raise UsageError("--to NODE or --class CLASS is required")
     volume = await _claimed_volume(session, claim).fetch()

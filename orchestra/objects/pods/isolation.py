@@ -43,6 +43,8 @@ DEVICES_ANNOTATION = "orchestra.dev/devices"
 NODE_FILES = "orchestra.dev/node-files"
 # The pod annotation that makes containers behave as under Docker.
 DOCKER_OPTIONS = "orchestra.dev/docker-options"
+# With "true", the node starts the containers that a reboot has ended again, whatever their restart policy.
+RESUMES = "orchestra.dev/resumes-after-reboot"
 # The command that an agent runs itself in such a container, to copy files. See `lifecycle/copies.py`.
 COPY_COMMAND = "orchestra.dev/copy"
 # The pod annotation that names an emptyDir, in which the agent serves Docker's socket as DOCKER_SOCKET_FILE.

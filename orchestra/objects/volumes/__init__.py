@@ -95,8 +95,8 @@ LINK_TO: Final = "orchestra.dev/link-to"
 # If the value is the volume's own uid, the holders erase the volume. A volume that is recreated from a saved
 # manifest has another uid, and so is not erased.
 ERASE: Final = "orchestra.dev/erase"
-# The class to which the volume has moved, until its claim has that class too. The claim then keeps the
-# annotation, without which its class is immutable.
+# The class to which the volume has moved, until its claim has that class too. The claim has the
+# annotation during that change, since its class is otherwise immutable.
 MOVED_TO_CLASS: Final = "orchestra.dev/moved-to-class"
 # The holders that have erased the volume, separated by commas.
 ERASED_ON: Final = "orchestra.dev/erased-on"

@@ -20,8 +20,6 @@ SCHEDULED_AT: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 # replaced, and counts neither as a success nor as a failure. Without the annotation, a server that exits with
 # status 0 when its node is drained completes its Job.
 REPLACE_INTERRUPTED: Final = "orchestra.dev/replace-interrupted-pods"
-# On the pod of such a Job, if its containers keep their files: after a reboot, the node starts them again.
-RESUMES: Final = "orchestra.dev/resumes-after-reboot"
 
 COMPLETE: Final = "Complete"
 FAILED: Final = "Failed"

@@ -10,10 +10,10 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.pods.isolation import RESUMES
 from orchestra.objects.pods.resources import has_claims
 from orchestra.objects.pods.signals import SIGNALS
 from orchestra.objects.pods.static_pods import is_ingress_proxy
-from orchestra.objects.workloads.jobs import RESUMES
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.docker_annotation import docker_options_of
 

@@ -20,7 +20,6 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
-from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.versions import FOLDER_IS_MISSING
 from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk
@@ -95,6 +94,8 @@ class DiskFolders:
 
     async def erase(self, volume: storage.PersistentVolume) -> None:
         """Removes a volume's directory with all that is in it, unless something is mounted there."""
+        from orchestra.objects.volumes.copies import read_copies
+
         if self._mirrors is not None and volumes.is_mirrored(volume):
             await (await self._mirrors.get()).take_down(volume)
         async with self._erasing:

@@ -187,16 +187,19 @@ class VolumeCopiesReconciler:
             live.spec.storageClassName = name
             live.metadata.annotations[volumes.MOVED_TO_CLASS] = name
 
-        def finish(live: storage.PersistentVolume) -> None:
+        def finish(live: storage.PersistentVolume | storage.PersistentVolumeClaim) -> None:
             if live.spec.storageClassName == name:
                 live.metadata.annotations.pop(volumes.MOVED_TO_CLASS, None)
 
         if (claim := self.observer.claim(volume)) is not None:
-            options = WriteOptions(keeps_managers=True)
-            objects = self._context.objects
-            await objects.mutate(
-                PERSISTENT_VOLUME_CLAIM, *key_of(claim), change, uid=claim.metadata.uid, write_options=options
-            )
+            for edit in (change, finish):
+                await self._context.objects.mutate(
+                    PERSISTENT_VOLUME_CLAIM,
+                    *key_of(claim),
+                    edit,
+                    uid=claim.metadata.uid,
+                    write_options=WriteOptions(keeps_managers=True),
+                )
         await self._writes.mutate(key, volume, finish)
 
     async def reconcile(self, key: str) -> ReconcileResult:

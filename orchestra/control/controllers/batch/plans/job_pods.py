@@ -12,7 +12,7 @@ from orchestra.control.controllers.plans.job_tracking import add_tracking_finali
 from orchestra.control.controllers.plans.pods import is_active, is_deleting, pod_from_template
 from orchestra.objects.generic.lifecycle import GENERATED_NAME_LENGTH_MAX, GENERATED_SUFFIX_LENGTH
 from orchestra.objects.pods.fencing import LEASE_LOST, is_fenced
-from orchestra.objects.pods.isolation import DOCKER_OPTIONS
+from orchestra.objects.pods.isolation import DOCKER_OPTIONS, RESUMES
 from orchestra.objects.pods.network import POD_NETWORK_LOST
 from orchestra.objects.pods.readiness import UNSEEN_EXIT_REASONS
 from orchestra.objects.workloads import jobs
@@ -199,7 +199,7 @@ def new_pod(job: batch.Job, index: int | None = None, failures: tuple[int, int] 
     metadata = pod.metadata
     add_tracking_finalizer(pod)
     if _replaces_interrupted(job) and DOCKER_OPTIONS in metadata.annotations:
-        metadata.annotations[jobs.RESUMES] = "true"
+        metadata.annotations[RESUMES] = "true"
     if index is None:
         return pod
     prefix_length_max = GENERATED_NAME_LENGTH_MAX - GENERATED_SUFFIX_LENGTH - len(f"-{index}-")

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND as NS
-from orchestra.objects.workloads.jobs import RESUMES
+from orchestra.objects.pods.isolation import RESUMES
 from orchestra.pb import core
 from orchestra_agent.node.operations import Operations
 from orchestra_agent.pod_model.lifecycle import checkpoint
