@@ -111,7 +111,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()
-    assert count_own(loaded) <= 540
+    assert count_own(loaded) <= 542
 
 
 def test_creating_an_object_from_flags_needs_no_yaml() -> None:

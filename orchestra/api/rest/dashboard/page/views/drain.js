@@ -41,7 +41,7 @@ function step(request, signal) {
 const notes = (label, lines) =>
   lines.length > 0 &&
   ul(
-    { "aria-label": label },
+    { class: "drain-notes", "aria-label": label },
     lines.map((line) => li({ key: line }, prose(line))),
   );
 
