@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from orchestra.images.oci.digests import digest_of
 from tests.integration.access import load
 from tests.needs import needs, needs_root
 from tests.released import features
@@ -243,9 +244,15 @@ async def test_a_restic_backup_and_its_password_begin_a_new_cluster(release: Pat
 
 
 async def restore_and_check(release: Path, folder: Path, *backup: str) -> None:
-    """Restores a backup, and checks the rollout history, a custom resource and an encrypted Secret."""
+    """Restores a backup, and checks the images, the rollout history, a custom resource and an encrypted Secret."""
     async with Site(folder) as site:
         await site.printed("snapshot", "restore", *backup, "--data-dir", "restored")
+        # The recorded scheduled backup of 0.6.0 is without --backup-images.
+        if is_at_least(release.name, "0.7.0" if "backups" in backup else "0.5.0"):
+            # The pushed image has a manifest, a configuration and a layer.
+            pieces = {path.name: path.read_bytes() for path in folder.glob("restored/registry/pieces/*")}
+            assert [digest_of(each) for each in pieces.values()] == list(pieces)
+            assert len(pieces) == 3
         await site.start("m1", "master", "--data-dir", "restored", "--listen", "127.84.0.1:7170")
         await until_masters_listen(site, "m1")
         history = ("rollout", "history", "-n", "shop", "deploy/front", "-s", "127.84.0.1:7170")

@@ -16,6 +16,7 @@ from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.node.data_dir import FAULTS_FOLDER
 from orchestra_agent.runtime.contract import RecoveredState
+from orchestra_agent.volumes.persistent_volumes.unfinished_restores import remove_abandoned_periodically
 
 
 async def start_tree(
@@ -73,6 +74,7 @@ async def start_tree(
     start("disk-health", parts.disk_monitor.run)
     start("known-volumes", parts.known_volumes.run)
     start("host-folders", parts.folder_guard)
+    start("unfinished-restores", partial(remove_abandoned_periodically, parts.settings.data_dir))
     start("mirrors", parts.mirrors)
     start("first-mirror", partial(_wait_for_first_mirror, parts))
     start("mirror-support", parts.mirror_support.run)

@@ -80,7 +80,7 @@ class BackupsService:
 
         Only the leader can read volumes. Raises: ApiError if the store is unavailable.
         """
-        image_items = await self._image_items() if images else []
+        image_items = await self._image_items(only) if images else []
         volume_items = await self._volume_items(only) if volumes else []
         for item, chunks in image_items + volume_items:
             # The first part has no data. It announces the item, which may be empty.
@@ -92,7 +92,7 @@ class BackupsService:
             except (OrchestraError, OSError) as error:
                 yield pb.ItemPart(item=item, problem=str(error))
 
-    async def _image_items(self) -> list[_Item]:
+    async def _image_items(self, only: str) -> list[_Item]:
         """Returns the item name and the chunks of each distinct blob in the registry."""
         if self._registry is None:
             return []
@@ -101,6 +101,7 @@ class BackupsService:
         return [
             (BACKUP_ITEM_PREFIX + digest, self._registry.pieces.chunks(record))
             for digest, record in by_digest.items()
+            if only in ("", BACKUP_ITEM_PREFIX + digest)
         ]
 
     async def _volume_items(self, only: str) -> list[_Item]:

@@ -36,6 +36,9 @@ S3_FLAGS = (
 SERIES_FLAG = Flag(
     "series", "If the folder has backups of several clusters: the ID in the names of one's files."
 )
+MISSING_IMAGES_FLAG = Flag(
+    "allow-missing-images", "Restore the cluster although some of its saved images are lost.", type="bool"
+)
 CHOICE_FLAGS = (
     Flag(
         "at",

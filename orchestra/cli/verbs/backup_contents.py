@@ -1,16 +1,20 @@
 """Saves, restores and describes the images and volumes in a cluster's backup file."""
 
-from contextlib import aclosing, closing
+from contextlib import aclosing
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import NotSupported, OrchestraError
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
-from orchestra.images.registry.backups import restore_pieces
 from orchestra.master.backups.contents import Contents
-from orchestra.store.persistence.backup_archive import DataArchive, DataArchiveWriter
+from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from orchestra.store.persistence.disk import SystemDisk
+
+if TYPE_CHECKING:
+    from orchestra.master.backups.restoring.files import LocalBackup
+    from orchestra.master.backups.restoring.images import BackupImages
 
 _LEFT_OUT_LINES_MAX = 10
 
@@ -32,16 +36,27 @@ async def save_images_and_volumes(session: Session, archive: DataArchiveWriter) 
             raise OrchestraError("these masters are too old to save volumes: upgrade them") from None
 
 
-def restore_images(file: Path, data_dir: Path) -> None:
-    """Copies a backup's images into a master's `data_dir`, after the key-value store was restored there."""
-    try:
-        with closing(DataArchive(SystemDisk(), file)) as archive:
-            restore_pieces(archive, data_dir)
-    except OSError as error:
+async def restore_images(session: Session, backup: "LocalBackup", data_dir: Path) -> None:
+    """Begins a master's data directory with a backup's images, or continues an interrupted attempt."""
+    from orchestra.images.registry.disk import FOLDER
+    from orchestra.master.backups.restoring.images import BackupImages
+    from orchestra.store.replication.backups.backup import begin_restore
+
+    begin_restore(SystemDisk(), data_dir, [FOLDER])
+    images = BackupImages(backup)
+    accept_lost_images(session, images, await images.restore(data_dir))
+
+
+def accept_lost_images(session: Session, images: "BackupImages", lost: set[str]) -> None:
+    """Raises OrchestraError if pieces are lost, unless the user allows that."""
+    if not lost:
+        return
+    if not session.options.allow_missing_images:
         raise OrchestraError(
-            f"{data_dir}: the store is restored, but not all images ({error.strerror}): empty the folder and "
-            "restore again, or push them again"
-        ) from error
+            f"{images.describe_loss(lost)}: use another backup, or add --allow-missing-images and "
+            "push them again"
+        )
+    session.warn(f"Warning: {images.describe_loss(lost)}: push them again")
 
 
 def _pluralize(count: int, noun: str) -> str:

@@ -6,7 +6,7 @@ one that `--context` names.
 """
 
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, PASSWORD_FLAG, S3_FLAGS
+from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, MISSING_IMAGES_FLAG, PASSWORD_FLAG, S3_FLAGS
 from orchestra.cli.flags import Flag
 from orchestra.cli.verbs import fleet_commands, fleet_run
 
@@ -75,6 +75,7 @@ COMMANDS = (
                     ),
                     PASSWORD_FLAG,
                     *CHOICE_FLAGS,
+                    MISSING_IMAGES_FLAG,
                     *S3_FLAGS,
                 ),
                 "orchestra fleet up -f fleet.yaml --dry-run",

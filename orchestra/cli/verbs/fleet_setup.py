@@ -23,7 +23,7 @@ from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import MANAGED_FLAGS
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.restoring import FleetRestore
+from orchestra.hosts.fleet.restoring import FleetRestore, Upload
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -130,16 +130,32 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
     if not (location := getattr(options, "restore", "")):
         yield None
         return
-    from orchestra.cli.verbs.backup_contents import print_contents, warn_about_sites
+    from orchestra.cli.verbs.backup_contents import accept_lost_images, print_contents, warn_about_sites
     from orchestra.cli.verbs.stored_backups import local_backup
     from orchestra.master.backups.contents import contents_of
+    from orchestra.master.backups.destinations import open_destination
+    from orchestra.master.backups.outline import StoredContent
     from orchestra.master.backups.restoring.files import check_restic, key_file_of
+    from orchestra.master.backups.restoring.images import BackupImages
     from orchestra.security.access.backup_keys import restored_keys
-    from orchestra.store.replication.backups.backup import check_backup, store_in_backup
+    from orchestra.store.replication.backups.backup import check_store, store_in_backup
 
-    async with local_backup(session, text=location) as backup:
+    async with (
+        local_backup(session, text=location) as backup,
+        open_destination(backup.location) as destination,
+    ):
         file = backup.file
-        await in_daemon_thread(partial(check_backup, file))
+        info = await in_daemon_thread(partial(check_store, file))
+        images = BackupImages(backup)
+        image_files, lost = await images.survey()
+        accept_lost_images(session, images, lost)
+        content = backup.content
+        name = f"backup-{info.hash}-{info.index}-{info.bytes}"
+        sources = {name: content} | {path: StoredContent(path, size) for path, size in image_files.items()}
+        files = {
+            path: Upload(source.size, partial(source.chunks, destination, stop=source.size))
+            for path, source in sources.items()
+        }
         async with key_file_of(backup) as key_file:
             # None means an open cluster: one without TLS, authentication and keys.
             if restored_keys(store_in_backup(file), key_file) is None:
@@ -154,7 +170,13 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
                 check_restic(backup)
                 restore_from_here = partial(_restore_volumes_from_here, session, saved, backup.address)
             yield FleetRestore(
-                file, key_file, contents.volumes.held > 0, restore_from_here, contents.has_mirrored_volumes
+                name,
+                files,
+                key_file,
+                contents.volumes.held > 0,
+                restore_from_here,
+                contents.has_mirrored_volumes,
+                options.allow_missing_images,
             )
 
 

@@ -8,6 +8,7 @@ encryption keys are saved in a separate file.
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.backup_flags import (
     CHOICE_FLAGS,
+    MISSING_IMAGES_FLAG,
     PASSWORD_FLAG,
     S3_FLAGS,
     SERIES_FLAG,
@@ -100,6 +101,7 @@ COMMANDS = (
                         "Restore without the keys, which leaves out Secrets and credentials.",
                         type="bool",
                     ),
+                    MISSING_IMAGES_FLAG,
                     *S3_FLAGS,
                     NO_HEADERS,
                     _OUTPUT,

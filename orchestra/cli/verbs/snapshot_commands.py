@@ -27,6 +27,7 @@ from orchestra.pb.trust_v1_pb2 import Keyring
 
 if TYPE_CHECKING:
     from orchestra.master.backups.contents import Contents
+    from orchestra.master.backups.restoring.files import LocalBackup
     from orchestra.store.replication.backups.backup import BackupInfo
     from orchestra.store.replication.storage.bootstrap import Bootstrap
 
@@ -238,17 +239,24 @@ async def list_scheduled(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _output_format(session)
-    from orchestra.master.backups.restoring.files import decrypted, is_locked
+    from orchestra.master.backups.restoring.files import decrypted, download_whole, is_locked
+    from orchestra.master.backups.restoring.images import BackupImages
     from orchestra.master.backups.stored_file import checked_summary
-    from orchestra.store.replication.backups.backup import check_backup
+    from orchestra.store.replication.backups.backup import check_store
 
     async with stored_backup(session) as stored:
         if is_locked(stored):
+            await download_whole(stored)
             _print_figures(session, *checked_summary(stored.file), {"locked": True})
             session.hint("It is encrypted. To verify that you can open it, set --password-file or --key-file")
             return 0
         async with decrypted(stored) as backup:
-            _print_summary(session, backup.file, check_backup(backup.file))
+            await backup.check_items()
+            _print_summary(session, backup.file, check_store(backup.file))
+            images = BackupImages(backup)
+            _, lost = await images.survey()
+            if lost:
+                raise OrchestraError(images.describe_loss(lost))
     return 0
 
 
@@ -262,18 +270,17 @@ async def restore(session: Session) -> int:
         )
     if not options.data_dir:
         raise UsageError("--data-dir is required: a new directory for the restored master")
-    from orchestra.cli.verbs.backup_contents import restore_images, warn_about_sites
+    from orchestra.cli.verbs.backup_contents import warn_about_sites
     from orchestra.master.backups.restoring.files import key_file_of
-    from orchestra.store.replication.backups.backup import check_backup
+    from orchestra.store.replication.backups.backup import check_store
 
     # If several masters are restored, a folder is refused: each might find a different newest backup in it.
     has_several_masters = len(_initial_master_names(session)) > 1
     async with local_backup(session, must_be_named=has_several_masters) as backup:
         path = backup.file
-        bootstrap = _new_cluster_identity(session, check_backup(path).hash)
+        bootstrap = _new_cluster_identity(session, check_store(path).hash)
         async with nullcontext() if options.no_keys else key_file_of(backup) as key_path:
-            info = _make_data_dir(session, path, key_path, bootstrap)
-        restore_images(path, Path(options.data_dir))
+            info = await _make_data_dir(session, backup, key_path, bootstrap)
         if not options.output:
             session.print_line(
                 f"Snapshot restored to {options.data_dir}, as member {bootstrap.member_id:016x} "
@@ -330,16 +337,18 @@ async def restore_one_namespace(session: Session) -> int:
         return await restore_namespace(restore, SavedSources(restore, backup), session.arguments[1])
 
 
-def _make_data_dir(
-    session: Session, path: Path, key_path: Path | None, bootstrap: "Bootstrap"
+async def _make_data_dir(
+    session: Session, backup: "LocalBackup", key_path: Path | None, bootstrap: "Bootstrap"
 ) -> "BackupInfo":
-    """Creates a master's data directory with the backup's store and its keys.
+    """Creates a master's data directory with the backup's images, its store and its keys.
 
     --no-keys is for a user who has lost the key file. Everything that cannot be used without the keyring is
     then left out, and the cluster gets a new keyring.
     """
     import tempfile
 
+    from orchestra.cli.verbs.backup_contents import restore_images
+    from orchestra.images.registry.disk import FOLDER
     from orchestra.master import saved_flags
     from orchestra.security.access import backup_keys
     from orchestra.security.access.keyring import key_file
@@ -347,22 +356,25 @@ def _make_data_dir(
     from orchestra.store.replication.backups.backup import copy_without, restore_backup, store_in_backup
 
     data_dir = Path(session.options.data_dir)
+    path = backup.file
     saved_store = store_in_backup(path)
     # None unless --no-keys is given for a cluster that has keys.
     trust = backup_keys.read_trust(saved_store) if session.options.no_keys else None
     if not trust:
         # `restored_keys` returns None for an open cluster.
         keys = backup_keys.restored_keys(saved_store, key_path)
-        info = restore_backup(SystemDisk(), path, data_dir, bootstrap)
+        await restore_images(session, backup, data_dir)
+        info = restore_backup(SystemDisk(), path, data_dir, bootstrap, [FOLDER])
     elif len(_initial_master_names(session)) > 1:
         raise UsageError("--no-keys restores one master: let the others join it")
     else:
+        await restore_images(session, backup, data_dir)
         with tempfile.TemporaryDirectory() as folder:
             copy = Path(folder, "backup")
             copy_without(path, backup_keys.prefixes_needing_keyring(trust), copy)
             # These keys are only a new private key for the master, which creates a new CA when it starts.
             keys = backup_keys.keys_without_keyring()
-            info = restore_backup(SystemDisk(), copy, data_dir, bootstrap)
+            info = restore_backup(SystemDisk(), copy, data_dir, bootstrap, [FOLDER])
         lost = ", ".join(("Secrets", *trust.encrypted))
         session.warn(
             f"Warning: all {lost} are left out. Nodes need a new join string, and users new credentials"

@@ -24,6 +24,7 @@ from orchestra.master.backups.restoring.files import (
     volumes_of,
 )
 from orchestra.master.backups.restoring.request import Restore, RestoreRequest
+from orchestra.master.backups.s3.line import RECOVERED
 from orchestra.master.backups.settings import BucketAddress, Location
 
 _REPEATED_FLAGS = ("to-namespace", "to", "storage-class", "key-file")
@@ -58,7 +59,7 @@ def restore_of(session: Session) -> Restore:
 def _location(session: Session, text: str) -> Location:
     location = location_of(text, session.options)
     if isinstance(location, BucketAddress):
-        location.line.on_wait = lambda why: session.warn(why or "the bucket answers again")
+        location.line.on_wait = lambda why: session.warn(why or RECOVERED)
     return location
 
 

@@ -27,7 +27,7 @@ class BackupCalls:
         """Yields the items of a backup in parts, one item after the other.
 
         An item is a blob or manifest of a pushed image, or the contents of a volume, a host folder or a
-        dump. `only` restricts `volumes` to the one with this item name.
+        dump. `only` restricts them to the item with this name.
 
         Raises: NotSupported if the masters are older than 0.5.0.
         """

@@ -100,6 +100,7 @@ async def fill(
             raise OrchestraError(ended.message)
     finally:
         await claim.update_record(lambda copies: copies.drop_snapshot(name))
+    await claim.update_record(_drop_abandoned_snapshots)
     restored = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     if volumes.why_awaits_data(restored):
         await annotate(claim, {volumes.RESTORING: next_state})
@@ -109,6 +110,13 @@ async def fill(
         await claim.update_record(lambda copies: copies.drop_snapshot(previous))
     is_kept = record.read_copies(await claim.fetch()).named(previous) is not None
     return previous if is_kept else ""
+
+
+def _drop_abandoned_snapshots(copies: Copies) -> None:
+    """Removes the temporary snapshots of earlier commands that were killed."""
+    for snapshot in list(copies.snapshots):
+        if snapshot.folder.startswith(record.SINGLE_USE_PREFIX) and copies.task is None:
+            copies.drop_snapshot(snapshot.name)
 
 
 async def annotate(claim: ClaimedVolume, annotations: Mapping[str, str | None]) -> None:

@@ -1,14 +1,16 @@
 """Implements `orchestra fleet up --restore`, which creates a new cluster from a backup.
 
-The backup is copied over SSH to the host of the first master, whose data directory is restored from it. The
-other hosts then join as usual, and at the end the persistent volumes are restored.
+The backup and its images are streamed over SSH to the host of the first master, whose data directory is
+restored from them. The other hosts then join as usual, and at the end the persistent volumes are restored.
 """
 
 import math
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.base.addresses import PEER_PORT, host_port
 from orchestra.base.errors import OrchestraError
@@ -32,6 +34,17 @@ fi"""
 # Prints the files that `snapshot restore` has written.
 _FLAGS_SCRIPT: Final = 'for file in "$1"/flags-of-*; do [ ! -e "$file" ] || tail -v -n +1 "$file"; done'
 _COPY_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >"$1"'
+_APPEND_SCRIPT: Final = 'set -e; umask 077; mkdir -p "${1%/*}"; cat >>"$1"'
+# Prints the size and the relative path of each file.
+_SIZES_SCRIPT: Final = '[ ! -d "$1" ] || { cd "$1" && find . -type f -exec stat -c "%s %n" {} +; }'
+
+
+class Upload(NamedTuple):
+    """A file for the host."""
+
+    size: int
+    # Yields the content from an offset on.
+    chunks: Callable[[int], AsyncGenerator[bytes, None]]
 
 
 @dataclass(frozen=True)
@@ -41,16 +54,20 @@ class FleetRestore:
     All methods raise OrchestraError. `seconds=math.inf` runs a remote command without a time limit.
     """
 
-    file: Path
+    # The name of the decrypted backup among `files`.
+    name: str
+    # By their paths in RESTORE_FOLDER. A path always stands for the same content.
+    files: Mapping[str, Upload]
     # The file with the cluster's private keys, which decrypt the backup's Secrets. It is not in the backup.
     keys: Path
     # Whether the backup includes the data of persistent volumes.
     has_volumes: bool
     # Restores the volumes from this computer, and returns the exit code and the output. It is set if their
-    # data is not in `file` but in restic repositories, which only this computer can reach and open.
+    # data is not in the backup but in restic repositories, which only this computer can reach and open.
     restore_from_here: Callable[[FleetOperation], Awaitable[tuple[int, str]]] | None = None
     # Whether the backup has mirrored volumes, so that the hosts are checked for what those need.
     has_mirrored_volumes: bool = False
+    allows_missing_images: bool = False
 
     @property
     def needs_restic(self) -> bool:
@@ -66,20 +83,39 @@ class FleetRestore:
 
     async def restore_data_dir(self, remote: RemoteHost) -> None:
         """Copies the backup to a host, and restores the data directory of the first master from it."""
-        remote.show_step("copying the backup")
-        for source, target in ((self.file, _BACKUP_FILE), (self.keys, f"{_BACKUP_FILE}.keys")):
-            await remote.shell.run(_COPY_SCRIPT, target, stdin=source, seconds=math.inf)
+        await self._copy_files(remote)
+        await remote.shell.run('ln -sfn "$1" "$2"', self.name, _BACKUP_FILE)
+        await remote.shell.run(_COPY_SCRIPT, f"{_BACKUP_FILE}.keys", stdin=self.keys)
         remote.show_step("restoring the backup")
         settings = remote.desired_settings(MASTER)
         await remote.shell.run(_CLEAR_INTERRUPTED_SCRIPT, _DATA_DIR_LINK, str(settings["data-dir"]))
         initial_cluster = f"--initial-cluster={remote.name}={host_port(remote.address, PEER_PORT)}"
-        arguments = f"--name={remote.name}", f"--data-dir={settings['data-dir']}", initial_cluster
+        arguments = [f"--name={remote.name}", f"--data-dir={settings['data-dir']}", initial_cluster]
+        if self.allows_missing_images:
+            arguments.append("--allow-missing-images")
         # By default, this command reads the keys from the backup's path plus ".keys".
         await remote.run_orchestra("snapshot", "restore", _BACKUP_FILE, *arguments, seconds=math.inf)
         await remote.shell.run('rm -f "$1"', f"{_BACKUP_FILE}.keys")
         # The restore writes the keys into the data directory, but the inventory may name another place.
         if key_file := settings.get("key-file"):
             await remote.shell.run('mv "$1/master.keys" "$2"', str(settings["data-dir"]), str(key_file))
+
+    async def _copy_files(self, remote: RemoteHost) -> None:
+        """Sends what an interrupted run has not left on the host."""
+        listing = await remote.shell.run(_SIZES_SCRIPT, RESTORE_FOLDER)
+        sizes = {name: int(size) for size, name in re.findall(r"(?m)^(\d+) \./(.+)$", listing.out)}
+        total = sum(each.size for each in self.files.values())
+        done = 0
+        for name, upload in self.files.items():
+            present = sizes.get(name, 0)
+            done += present
+            if present < upload.size:
+                async with aclosing(upload.chunks(present)) as chunks:
+                    async for chunk in chunks:
+                        remote.show_step(f"copying the backup ({10 * done // total * 10}%)")
+                        path = f"{RESTORE_FOLDER}/{name}"
+                        await remote.shell.run(_APPEND_SCRIPT, path, stdin=chunk, seconds=math.inf)
+                        done += len(chunk)
 
     async def finish(self, fleet: FleetOperation) -> None:
         """Removes the backup's nodes that are not among the hosts, and restores the persistent volumes."""

@@ -1,7 +1,7 @@
-"""Copies the built-in registry's files between a backup and the data directory of a stopped master.
+"""Reads the built-in registry's records from a backup, and its files from a stopped master's data directory.
 
-A backup's snapshot of the store has the `ImageRecord`s. The backup's data archive has one item for each
-piece, named BACKUP_ITEM_PREFIX plus the digest.
+A backup's snapshot of the store has the `ImageRecord`s. The data archive of `snapshot save` has one item for
+each piece, named BACKUP_ITEM_PREFIX plus the digest.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,6 @@ from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, ImageRecor
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
-from orchestra.store.persistence.backup_archive import DataArchive
 
 
 def image_records_in(store: KvStateMachine) -> list[ImageRecord]:
@@ -36,18 +35,3 @@ def piece_items(data_dir: Path, store: KvStateMachine) -> Iterator[tuple[str, by
         else:
             # An empty blob yields no chunk, so this makes sure that it gets an item too.
             yield BACKUP_ITEM_PREFIX + digest, b"", ""
-
-
-def restore_pieces(archive: DataArchive, data_dir: Path) -> None:
-    """Stores the pieces of a backup in a data directory. Raises: OrchestraError, OSError."""
-    disk = RegistryDisk(data_dir / FOLDER)
-    for item in archive.items(BACKUP_ITEM_PREFIX):
-        # An item has a `problem` if its piece could not be read when the backup was taken.
-        if not item.problem:
-            draft = disk.draft()
-            try:
-                for chunk in archive.chunks(item.name):
-                    draft.append(chunk)
-                disk.commit(draft, item.name.removeprefix(BACKUP_ITEM_PREFIX))
-            finally:
-                draft.discard()

@@ -50,6 +50,13 @@ class PartialFile:
         # The running SHA-256 of the content.
         self._digester = Digester()
 
+    def take_over(self) -> None:
+        """Counts the content that the file already has."""
+        with self.path.open("rb") as file:
+            while chunk := file.read(CHUNK_BYTES):
+                self._digester.update(chunk)
+                self.size += len(chunk)
+
     def append(self, data: bytes | bytearray) -> None:
         """Appends data, unless the blob would get too large or the disk too full.
 
@@ -146,13 +153,22 @@ class RegistryDisk:
     def draft(self) -> PartialFile:
         """Creates an empty draft."""
         self.drop_old_drafts()
+        return self._draft_named(uuid4_of(secrets.randbits(128)))
+
+    def lasting_draft(self, digest: str) -> PartialFile:
+        """Returns the draft of a piece that is being restored, with what an earlier process has written."""
+        draft = self._draft_named(check_digest(digest))
+        draft.take_over()
+        return draft
+
+    def _draft_named(self, name: str) -> PartialFile:
         with self._lock:
             # A master that uses an external etcd has no data directory before its first image.
             for folder in (self._folder.parent, self._folder, self._pieces, self._drafts):
                 if not folder.exists():
                     folder.mkdir(0o700, parents=True, exist_ok=True)
                     _sync(folder.parent)
-        path = self._drafts / uuid4_of(secrets.randbits(128))
+        path = self._drafts / name
         path.touch(0o600)
         return PartialFile(path)
 

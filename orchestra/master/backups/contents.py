@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.images.registry.backups import image_records_in
+from orchestra.master.backups.images.layout import saved_images_in
 from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
 from orchestra.objects.kinds import (
     CUSTOM_RESOURCE_DEFINITION,
@@ -68,8 +69,12 @@ def contents_of(file: Path) -> Contents:
     store = store_in_backup(file)
     with closing(DataArchive(SystemDisk(), file)) as archive:
         image_items = archive.items(BACKUP_ITEM_PREFIX)
+        saved_images = saved_images_in(archive)
         saved_volumes = volumes_in(archive)
         key_items = archive.items(KEYS_ITEM)
+    if saved_images:
+        sizes = saved_images.sizes
+        image_items += (DataArchiveItem(BACKUP_ITEM_PREFIX + digest, size) for digest, size in sizes.items())
     records = image_records_in(store)
     problem_by_item = {each.name: each.problem for each in image_items if each.problem}
     held = {each.name for each in image_items} - problem_by_item.keys()

@@ -86,18 +86,41 @@ def file_key(file: Path, password: str = "", secret_keys: Sequence[bytes] = ()) 
     return None
 
 
+class Segments:
+    """Decrypts any part of an encrypted file. `file` only needs to have that file's end."""
+
+    def __init__(self, file: Path, key: bytes) -> None:
+        self._file = file
+        self._key = key
+        self.starts = _segment_starts(file)
+        self.plain_size = self.starts.stop - self.starts.start - len(self.starts) * OVERHEAD_BYTES
+
+    def around(self, start: int, stop: int) -> range:
+        """Returns the offsets of the whole segments that have a range of the plain file."""
+        last = self.starts[(stop - 1) // SEGMENT_BYTES]
+        return range(self.starts[start // SEGMENT_BYTES], min(last + _SEALED_BYTES, self.starts.stop))
+
+    def decrypt(self, offset: int, sealed: bytes) -> bytes:
+        """Decrypts the whole segments that were read at `offset`."""
+        plain = []
+        for start in range(0, len(sealed), _SEALED_BYTES):
+            position = _position(self.starts.index(offset + start), len(self.starts))
+            try:
+                plain.append(unseal(self._key, sealed[start : start + _SEALED_BYTES], position))
+            except ValueError:
+                raise Damaged(self._file, offset + start, "a part does not decrypt", _REMEDY) from None
+        return b"".join(plain)
+
+
 def decrypt(file: Path, key: bytes, target: Path) -> None:
     """Writes the plain backup to `target`, which may be `file` itself."""
-    starts = _segment_starts(file)
+    segments = Segments(file, key)
+    starts = segments.starts
     target.touch(mode=0o600)
     with file.open("rb") as reader, target.open("r+b") as writer:
         reader.seek(starts.start)
-        for index, start in enumerate(starts):
-            sealed = reader.read(min(_SEALED_BYTES, starts.stop - start))
-            try:
-                writer.write(unseal(key, sealed, _position(index, len(starts))))
-            except ValueError:
-                raise Damaged(file, start, "a part does not decrypt", _REMEDY) from None
+        for start in starts:
+            writer.write(segments.decrypt(start, reader.read(min(_SEALED_BYTES, starts.stop - start))))
         writer.truncate()
 
 

@@ -59,6 +59,8 @@ class ResticJob:
     credentials: Credentials
     # A stored setting's, in place of `password_file`. It reaches the child through a pipe.
     password: str = field(default="", repr=False)
+    # Whether the pushed images are saved too, with the ledger's `image_key`.
+    images: bool = False
 
     def read_password(self) -> str:
         """Returns the password, from its file if it has one. Raises: OrchestraError."""

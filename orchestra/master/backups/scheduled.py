@@ -1,10 +1,11 @@
 """Takes backups on the leader: on schedule, on request, and to retry the sources that the last one lacks.
 
-An attempt writes the store and the images to a scratch file, and a child process does the rest. Only this
-loop writes the ledger, once after each attempt.
+An attempt writes the store to a scratch file, without a password also the images, and a child process does
+the rest. Only this loop writes the ledger, once after each attempt.
 """
 
 import asyncio
+import secrets
 import shutil
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -41,6 +42,7 @@ from orchestra.pb import coordination
 from orchestra.pb.backups_v1_pb2 import ItemPart
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 from orchestra.security.access.keyring.master_keys import MasterKeys
+from orchestra.security.pki.encryption import KEY_BYTES
 from orchestra.store.events import EventType, Recorder
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.model import Compare
@@ -124,6 +126,10 @@ class ScheduledBackups:
         before = await progress.load_progress(store, self._member.cluster_id, self._guards)
         self._ledger = await progress.read_ledger(store, self._member.cluster_id)
         self._progress = before
+        if not self._ledger.image_key:
+            # It is stored before its first use, so that an interrupted upload can continue.
+            self._ledger.image_key = secrets.token_bytes(KEY_BYTES)
+            await progress.save_result(store, before, self._ledger, self._guards)
         if self._items is not None:
             self._items.series = before.series
         if await progress.read_activity(store) is not None:
@@ -309,6 +315,7 @@ class ScheduledBackups:
                 server,
                 credentials,
                 settings.password,
+                settings.images,
             )
         return BackupJob(
             self._scratch / "backup",
@@ -346,7 +353,7 @@ class ScheduledBackups:
             await asyncio.to_thread(shutil.rmtree, self._scratch, ignore_errors=True)
 
     async def _append_images(self, file: Path, store_bytes: int) -> None:
-        if self._items is None:
+        if self._items is None or self._settings.has_password:
             return
         archive = DataArchiveWriter(file)
 

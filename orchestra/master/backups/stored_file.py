@@ -1,7 +1,7 @@
 """Writes a scheduled backup's file to the destination, and reads it back.
 
 With a password it is encrypted, except for what listings and retention need: the references to
-restic's repositories, and a `Summary`.
+restic's repositories and to images, and a `Summary`.
 """
 
 import json
@@ -16,6 +16,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.master.backups import encryption
 from orchestra.master.backups.contents import Contents, Count, contents_of
 from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.images.layout import IDS_ITEM
 from orchestra.master.backups.job import BackupJob
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.store.persistence.backup_archive import DataArchive
@@ -51,7 +52,9 @@ async def store_file(destination: BackupDestination, job: BackupJob) -> bool:
     return await destination.put(job.backup.name, job.file)
 
 
-async def read_back(destination: BackupDestination, name: str, job: BackupJob, *, only_end: bool) -> None:
+async def read_back(
+    destination: BackupDestination, name: str, job: BackupJob, *, only_end: bool = False
+) -> None:
     """Downloads a stored backup to `job.file`, decrypts it, and verifies it. Raises: OrchestraError.
 
     With `only_end`, `job.file` is what was just stored, and stands in for the download if both end alike.
@@ -91,7 +94,7 @@ def _public_items(file: Path) -> list[tuple[str, bytes, str]]:
     contents = contents._replace(problems=[_without_output(each) for each in contents.problems])
     summary = encode_summary(Summary(check_backup(file), contents))
     with closing(DataArchive(SystemDisk(), file)) as archive:
-        public = archive.items(_PUBLIC_PREFIX)
+        public = [*archive.items(_PUBLIC_PREFIX), *archive.items(IDS_ITEM)]
         items = [(each.name, archive.read(each.name), _without_output(each.problem)) for each in public]
     return [*items, (_SUMMARY_ITEM, summary, "")]
 

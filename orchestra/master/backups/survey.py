@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing
 from pathlib import Path, PurePath
 from typing import Final
 
@@ -12,6 +12,7 @@ from orchestra.master.backups.destinations import BackupDestination, LocalFolder
 from orchestra.master.backups.job import BackupJob
 from orchestra.master.backups.ledger import entries, mounts
 from orchestra.master.backups.ledger.retention import COPIES_MAX
+from orchestra.master.backups.outline import StoredContent, fetch_outline
 from orchestra.master.backups.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
 from orchestra.master.backups.scratch import check_room
 from orchestra.objects.findings.finding import abbreviate_names
@@ -22,8 +23,6 @@ from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import DataArchiveDamaged
 
-# The end of a file has its list of items, and the references to restic snapshots.
-_TAIL_BYTES: Final = 1 << 20
 _LACKS_MAX: Final = 5
 SHORT_ID_CHARS: Final = 8
 
@@ -203,18 +202,12 @@ def items_of(file: Path) -> tuple[dict[SavedVolume, VolumeInBackup], list[str]]:
 async def stored_items(
     destination: BackupDestination, backup: plan.Backup, scratch: Path
 ) -> tuple[dict[SavedVolume, VolumeInBackup], list[str]]:
-    """Like `items_of`, for a file in the destination. It downloads only the end, if that is enough."""
-    offset = max(backup.size - _TAIL_BYTES, 0)
+    """Like `items_of`, for a file in the destination. It downloads neither the store nor bulk data."""
     try:
-        with scratch.open("wb") as file:
-            file.seek(offset)
-            file.write(await destination.read(backup.name, offset) or b"")
-        with suppress(DataArchiveDamaged):
-            return items_of(scratch)
+        await fetch_outline(destination, StoredContent(backup.name, backup.size), scratch, with_store=False)
+        return items_of(scratch)
     finally:
         scratch.unlink(missing_ok=True)
-    async with fetched(destination, backup, scratch) as whole:
-        return items_of(whole)
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-"""The child process that finishes a scheduled backup, whose file has the store and the images so far."""
+"""The child process that finishes a scheduled backup, whose file has the store so far."""
 
 import asyncio
 import contextlib
@@ -59,6 +59,7 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         if backup is None:
             if not await _add_data(job, ledger, destination, restic, on_activity):
                 return BackupOutcome(job.backup, traffic=traffic, ledger=ledger, is_stored=False)
+            await _add_images(job, destination, traffic, on_activity)
             on_activity(Activity(step="storing the backup's file"))
             # The disk may have been unmounted meanwhile.
             survey.locate(job, ledger)
@@ -135,6 +136,17 @@ async def _add_data(
         return await Collector(job, ledger, destination, restic, client, on_activity).collect()
 
 
+async def _add_images(
+    job: BackupJob, destination: BackupDestination, traffic: Traffic, on_activity: Callable[[Activity], None]
+) -> None:
+    if job.restic is not None and job.restic.images:
+        from orchestra.client import Client
+        from orchestra.master.backups.images.saving import ImageUpload
+
+        async with Client(job.restic.server, credentials=job.restic.credentials) as client:
+            await ImageUpload(job, destination, client, traffic, on_activity).run()
+
+
 def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
     """Enters the verified backup, which is in `job.file`."""
     for name in job.request.accepted_sources:
@@ -173,6 +185,10 @@ async def _prune(
         if restic is not None and not job.retried:
             await restic.review_unsaved()
             await restic.delete_abandoned()
+        if restic is not None and job.keep and (expired or ledger.prune_failure):
+            from orchestra.master.backups.images.saving import prune_images
+
+            await prune_images(job, destination)
     except (OrchestraError, OSError) as error:
         return entries.shortened(str(error))
     return ""

@@ -49,6 +49,8 @@ SNAPSHOTS_FOLDER: Final = "snapshots"
 SINGLE_USE_PREFIX: Final = f"{SNAPSHOTS_FOLDER}/_"
 # restic's work folder.
 STAGING_FOLDER: Final = "backup"
+# Where restic restores a backup, before that becomes a snapshot.
+RECOVERY_FOLDER: Final = "recovery"
 
 # The values of Task.verb. REMOVE deletes a snapshot. CONVERT makes the volume a mirrored one.
 MOVE = "move"

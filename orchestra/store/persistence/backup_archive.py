@@ -42,6 +42,16 @@ class DataArchiveItem(NamedTuple):
     problem: str = ""
 
 
+class ItemPlace(NamedTuple):
+    """Where an item is in the backup's file. Items are not compressed."""
+
+    name: str
+    # The offset of its ZIP header, which its data follows.
+    header: int
+    data: range
+    crc: int
+
+
 def snapshot_length(disk: Disk, path: Path) -> int | None:
     """Returns the length of the store's snapshot in a backup, or None if the backup has no data archive."""
     comment_length = len(_COMMENT % (0, 0))
@@ -144,6 +154,20 @@ class DataArchive:
             for info in self._archive.infolist()
             if info.filename.startswith(prefix)
         ]
+
+    def places(self) -> dict[str, ItemPlace]:
+        """Returns the place of each item by its name, from the archive's list alone."""
+        if self._archive is None or not self._archive.infolist():
+            return {}
+        entries = self._archive.infolist()
+        ends = [*(info.header_offset for info in entries[1:]), self._archive.start_dir]
+        places = {}
+        for info, end in zip(entries, ends, strict=True):
+            if not 0 <= info.header_offset < end - info.file_size <= self._archive.start_dir - info.file_size:
+                raise DataArchiveDamaged(f"{self._path}: {info.filename} is damaged: use another backup")
+            data = range(end - info.file_size, end)
+            places[info.filename] = ItemPlace(info.filename, info.header_offset, data, info.CRC)
+        return places
 
     def chunks(self, name: str) -> Iterator[bytes]:
         """Yields an item's bytes in chunks. If its CRC is wrong, the last read raises DataArchiveDamaged."""

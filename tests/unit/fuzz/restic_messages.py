@@ -5,6 +5,7 @@ from contextlib import suppress
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.base.restic.keys import Password
 from orchestra.cli.verbs.stored_backups import parse_moment
+from orchestra.master.backups.images.layout import SavedImages, decode_saved_images
 from orchestra.master.backups.restic.layout import SnapshotReference, decode_reference, encode_reference
 from orchestra.master.backups.restic.repository import take_request
 from orchestra.master.backups.stored_file import decode_summary
@@ -19,6 +20,7 @@ SEEDS = [
     b"2026-03-01T02:30:00Z",
     b'{"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": "AAAA", "data": "AAAA"}',
     b"2026-03-01",
+    SavedImages("a" * 12, bytes(32), {"sha256:" + "0" * 64: 7}).encode(),
     b"1h30m",
     b'{"images": [1, 1, 9], "volumes": [0, 1, 0], "problems": ["a"], "store": {"revision": 1, "keys": 1, '
     b'"bytes": 1, "index": 1, "term": 1, "hash": "a", "cluster_id": "b", "member_id": "c"}}',
@@ -34,6 +36,10 @@ def restic_messages(data):
         assert not {"", ".", ".."} & set(decode_reference(data).repository.split("/"))
     with suppress(OrchestraError):
         decode_summary(data)
+    with suppress(OrchestraError):
+        images = decode_saved_images(data)
+        assert "/" not in images.folder
+        assert decode_saved_images(images.encode()) == images
     assert Password("a").open([data]) is None
     with suppress(UsageError):
         parse_moment(data.decode(errors="replace"), now=2e9)

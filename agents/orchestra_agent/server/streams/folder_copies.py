@@ -27,6 +27,7 @@ from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX, work_folder
 from orchestra_agent.volumes.copier.live.measuring import measure
 from orchestra_agent.volumes.persistent_volumes.folder_contents import read_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
+from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
 
 _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_UP)
 # These are hidden from containers, but are the user's data.
@@ -191,6 +192,9 @@ class _Folder:
 
     def _check_room(self) -> None:
         """Refuses a restore before pods are stopped for it. Only the copier can count without the holes."""
+        if work_folder_of(Path(self._real)).exists():
+            # An interrupted restore has taken a part of the room already.
+            return
         disk = self._nearest_existing()
         free = DiskBudget(disk, disk_thresholds(disk, self._context.settings.eviction)).remaining()[0]
         if self._folder.size > free:
@@ -228,10 +232,14 @@ class _Folder:
         if self._real not in self._context.volumes.held_folders or await self._users():
             raise OrchestraError(f"pods may still use {self._folder.path}: try again")
         existing = await asyncio.to_thread(self._nearest_existing)
-        try:
-            return await self._run_copier(call, command, str(existing))
-        finally:
-            await asyncio.to_thread(lambda: remove_tree(work_folder_of(Path(self._real))))
+        work = await asyncio.to_thread(work_folder_of, Path(self._real))
+        async with recorded(self._context.settings.data_dir, work):
+            try:
+                return await self._run_copier(call, command, str(existing))
+            finally:
+                # Only restic can continue an interrupted restore.
+                if command.verb == CopyCommand.IMPORT:
+                    await asyncio.to_thread(remove_tree, work)
 
     async def _run_copier(self, call: StreamCall, command: CopyCommand, written: str) -> CopyResult:
         """`written` is a path on the disk to which the copier writes."""

@@ -26,7 +26,7 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
 from orchestra.objects.volumes import mirrors
-from orchestra.objects.volumes.copies import COPY_FOLDER
+from orchestra.objects.volumes.copies import COPY_FOLDER, RECOVERY_FOLDER
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.persistence.disk import SystemDisk
@@ -39,6 +39,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
 
 # How long a command waits to become safe, or for deleted pods to stop, before it fails.
 _WAIT_S: Final = 60.0
@@ -208,7 +209,10 @@ async def run_command(
             await asyncio.to_thread(_make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
-        with contextlib.closing(Pause(context, writers)) as pause:
+        async with contextlib.AsyncExitStack() as stack:
+            if command.verb == CopyCommand.RECOVER:
+                await stack.enter_async_context(recorded(settings.data_dir, home / RECOVERY_FOLDER))
+            pause = stack.enter_context(contextlib.closing(Pause(context, writers)))
             result = await run_copier(call, home, command, thresholds, pause)
     except asyncio.CancelledError:
         if command.verb == CopyCommand.PUT_PATH:

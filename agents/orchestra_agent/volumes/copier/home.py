@@ -15,7 +15,8 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
-    backup          the work folder of `restic.py`; it is removed with `data`
+    backup          the work folder of a backup (see `restic.py`); it is removed with `data`
+    recovery        the work folder of a restore, which `unfinished_restores.py` removes if it is abandoned
     installed       a file with the id of the last task that has replaced `data`
 """
 

@@ -24,11 +24,12 @@ from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.kept_files import carry_over
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.receiver import receive_tree
+from orchestra_agent.volumes.copier.resuming import LastRestore
 from orchestra_agent.volumes.copier.sender import send_tree
 from orchestra_agent.volumes.copier.tree import handle_of, opened, sync_directory
 
-# What restores leave in a mount point.
-_OWN_FILES: Final = (f"/{WORK_SUFFIX}", f"/{ASIDE_INFIX}*")
+# What restores leave in a mount point, and unfinished ones beside any folder.
+_OWN_FILES: Final = (f"*{WORK_SUFFIX}", f"/{ASIDE_INFIX}*")
 
 
 def run_command(
@@ -36,7 +37,7 @@ def run_command(
 ) -> CopyResult:
     """`home` is a private directory for caches. Raises: OrchestraError, OSError."""
     if command.verb in (CopyCommand.IMPORT, CopyCommand.RECOVER):
-        return _restore(command, frames, thresholds)
+        return _restore(command, home, frames, thresholds)
     path = Path(command.source)
     if command.verb == CopyCommand.PUT_PATH:
         from orchestra_agent.volumes.copier.single_path import put_path
@@ -75,21 +76,23 @@ def _pinned(path: Path) -> Iterator[Path]:
         yield Path(handle_of(fd))
 
 
-def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int]) -> CopyResult:
+def _restore(command: CopyCommand, home: Path, frames: FrameStream, thresholds: Sequence[int]) -> CopyResult:
     path = Path(command.source)
     _make_parents(path, command.host_folder.parents)
     # A driver may link to its folder instead of mounting it, and that must not be renamed either.
     work = path / WORK_SUFFIX if command.HasField("mount") else work_folder_of(path)
-    remove_tree(work)
-    # This fails if a pod has left a symbolic link there.
-    work.mkdir(mode=0o700)
+    if command.verb != CopyCommand.RECOVER or not _is_private_folder(work):
+        remove_tree(work)
+        # This fails if a pod has left a symbolic link there.
+        work.mkdir(mode=0o700)
     budget = DiskBudget(work, thresholds)
     install = _replace_entries if work.parent == path else _replace
     result = CopyResult()
     if command.verb == CopyCommand.RECOVER:
         from orchestra_agent.volumes.copier import restic
 
-        with restic.recovered(work, frames, budget, result) as restored:
+        last = LastRestore(path, home / STAGING_FOLDER)
+        with restic.recovered(work, frames, budget, result, last) as restored:
             aside = install(path, restored)
     else:
         restored = work / "draft"
@@ -103,6 +106,13 @@ def _restore(command: CopyCommand, frames: FrameStream, thresholds: Sequence[int
     sync_directory(work.parent)
     result.set_aside = str(aside) if aside.exists() else ""
     return result
+
+
+def _is_private_folder(path: Path) -> bool:
+    if not os.path.lexists(path):
+        return False
+    status = path.lstat()
+    return (status.st_mode, status.st_uid) == (stat.S_IFDIR | 0o700, os.geteuid())
 
 
 def _make_parents(path: Path, saved: Sequence[HostFolder.Parent]) -> None:

@@ -5,8 +5,8 @@ The node has no access to the destination. restic's requests go over the command
 restic reads the data in place while the pods run. Its snapshot is held back, and amended with what has
 changed meanwhile, so the repository only ever lists the crash-consistent one.
 
-The *work folder* has restic's cache and the files that are being restored. It has a lock of its own, so that
-other commands can use the volume while restic runs.
+A *work folder* has restic's cache, and for a restore the files. It has a lock of its own, so that other
+commands can use the volume while restic runs. That of an interrupted restore stays for the next attempt.
 """
 
 import contextlib
@@ -43,10 +43,11 @@ from orchestra_agent.volumes.copier.amending.snapshot import AmendedSnapshot
 from orchestra_agent.volumes.copier.amending.staging import Staging
 from orchestra_agent.volumes.copier.completing import complete, needs_completion
 from orchestra_agent.volumes.copier.confinement import Confinement, Place
-from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
 from orchestra_agent.volumes.copier.live.changes import times_show_all_writes, tracking
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.live.rounds import catch_up
+from orchestra_agent.volumes.copier.resuming import LastRestore, keep_progress
 
 _CACHE_FOLDER: Final = "cache"
 _RESTORED_FOLDER: Final = "restored"
@@ -70,6 +71,8 @@ def back_up(
         _restic_in(work, _Link(stream, tracker.check_root)) as restic,
         tempfile.TemporaryFile(dir=work) as staged,
     ):
+        # 0.7.0 restored in this folder.
+        remove_tree(work / _RESTORED_FOLDER)
         if budget.remaining()[0] < tracker.file_count() * _CACHE_BYTES_PER_FILE:
             remove_tree(work / _CACHE_FOLDER)
             restic = replace(restic, cache=None)
@@ -94,7 +97,9 @@ def back_up(
 
 
 @contextlib.contextmanager
-def recovered(work: Path, stream: FrameStream, budget: DiskBudget, result: CopyResult) -> Iterator[Path]:
+def recovered(
+    work: Path, stream: FrameStream, budget: DiskBudget, result: CopyResult, last: LastRestore
+) -> Iterator[Path]:
     """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`.
 
     `result.unreadable` names the files that this node cannot have as they were.
@@ -110,11 +115,15 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget, result: CopyR
     with _restic_in(work, _Link(stream, check_room)) as restic:
         assert restic.lock is not None
         try:
-            free = budget.remaining()[0]
+            kept_bytes = keep_progress(target, task.snapshot)
+            free = budget.remaining()[0] + kept_bytes
             # restic allocates a whole file at once, so `check_room` alone would come too late.
             if not 0 < task.size < free // 2:
                 needed = restored_bytes(SnapshotFiles(_open_packs(restic, task, work), task.snapshot))
                 tree.require_bytes(needed, free)
+            if not kept_bytes:
+                # The restore must still fit if none of the copy is of use.
+                last.copy_if_of(task.snapshot, target, spare_bytes=free - task.size)
             result.unreadable = _restore(restic, task, work, budget)
             entries = list(target.iterdir())
             if len(entries) != 1 or entries[0].is_symlink():
@@ -124,14 +133,27 @@ def recovered(work: Path, stream: FrameStream, budget: DiskBudget, result: CopyR
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
             tree.check_not_replaced(work, os.fstat(restic.lock))
             yield entries[0]
-        finally:
+            last.note(task.snapshot, entries[0].name)
+        except (Interrupted, ConnectionError):
+            raise
+        except BaseException:
             remove_tree(work)
+            raise
+        remove_tree(work)
 
 
 def _restore(restic: Restic, task: ResticTask, work: Path, budget: DiskBudget) -> str:
     """Fills the folder _RESTORED_FOLDER. Returns what could not be restored exactly, or ""."""
     target = work / _RESTORED_FOLDER
-    arguments = ["restore", "--quiet", "--no-lock", "--sparse", f"--target={target}", task.snapshot]
+    arguments = [
+        "restore",
+        "--quiet",
+        "--no-lock",
+        "--sparse",
+        "--delete",
+        f"--target={target}",
+        task.snapshot,
+    ]
     has_skipped_files = False
     try:
         _confined(restic, work, _writable_folder(restic, target)).run(arguments, task.password)
@@ -268,5 +290,4 @@ def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
         # 0.6.0 kept a full copy of the volume here.
         remove_tree(work / "data")
         (work / "hashes").unlink(missing_ok=True)
-        remove_tree(work / _RESTORED_FOLDER)
         yield Restic(program, link.send, work / _CACHE_FOLDER, work, lock, check=link.check)

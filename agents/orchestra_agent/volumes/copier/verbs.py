@@ -33,6 +33,7 @@ from pathlib import Path
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes import DATA_FOLDER
 from orchestra.objects.volumes.copies import (
+    RECOVERY_FOLDER,
     RESTORED_FOLDER,
     SINGLE_USE_PREFIX,
     STAGING_FOLDER,
@@ -44,6 +45,7 @@ from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.home import VolumeHome
 from orchestra_agent.volumes.copier.live.policy import DEFAULT_MAX_PAUSE_SECONDS, CopyPolicy, Pause
 from orchestra_agent.volumes.copier.receiver import receive_tree
+from orchestra_agent.volumes.copier.resuming import LastRestore
 from orchestra_agent.volumes.copier.sender import send_tree
 from orchestra_agent.volumes.copier.transfer import transfer_locally
 from orchestra_agent.volumes.copier.tree import NoSpaceForCopy
@@ -70,7 +72,7 @@ def run_command(
         raise OrchestraError(f"{path} is missing")
     home = VolumeHome(path, thresholds)
     if command.verb in (CopyCommand.BACK_UP, CopyCommand.RECOVER):
-        return _run_restic(command, home, path / STAGING_FOLDER, frames, pause)
+        return _run_restic(command, home, path, frames, pause)
     with home.locked():
         match command.verb:
             case CopyCommand.SEND:
@@ -124,15 +126,21 @@ def copy_policy(command: CopyCommand, pause: Pause | None) -> CopyPolicy:
 
 
 def _run_restic(
-    command: CopyCommand, home: VolumeHome, work: Path, frames: FrameStream, pause: Pause
+    command: CopyCommand, home: VolumeHome, path: Path, frames: FrameStream, pause: Pause
 ) -> CopyResult:
     from orchestra_agent.volumes.copier import restic
 
     if command.verb == CopyCommand.BACK_UP:
         source = home.existing(command.source)
-        return restic.back_up(source, work, frames, home.disk_budget, copy_policy(command, pause))
+        return restic.back_up(
+            source, path / STAGING_FOLDER, frames, home.disk_budget, copy_policy(command, pause)
+        )
     result = CopyResult()
-    with restic.recovered(work, frames, home.disk_budget, result) as files, home.locked():
+    last = LastRestore(path / DATA_FOLDER, path / STAGING_FOLDER)
+    with (
+        restic.recovered(path / RECOVERY_FOLDER, frames, home.disk_budget, result, last) as files,
+        home.locked(),
+    ):
         if not files.is_dir():
             raise OrchestraError("the restic snapshot has a file instead of a folder")
         home.drop_draft()

@@ -23,6 +23,7 @@ from orchestra.pb import core
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.data_dir import HOST_FOLDERS_FOLDER
 from orchestra_agent.node.tree_removal import remove_tree
+from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
@@ -117,7 +118,7 @@ def is_empty(path: str) -> bool:
     if not os.path.isdir(path):
         return not os.path.getsize(path)
     with os.scandir(path) as entries:
-        return all(each.name == "lost+found" for each in entries)
+        return all(each.name in ("lost+found", WORK_SUFFIX) for each in entries)
 
 
 class FolderRecords:

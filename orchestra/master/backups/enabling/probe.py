@@ -9,10 +9,9 @@ from orchestra.master.backups.destinations import BackupDestination, open_destin
 from orchestra.master.backups.job import ProbeJob, Traffic
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.restic.repository import Repository, WrongPassword
+from orchestra.master.backups.s3.line import BRIEF_PATIENCE_SECONDS
 from orchestra.master.backups.settings import BucketAddress
 
-# The user waits for the verdict on a new setting.
-_PATIENCE_SECONDS: Final = 15
 # Each repository may take a second to open, and a backup gives all of them the same password.
 _REPOSITORIES_MAX: Final = 4
 
@@ -20,7 +19,7 @@ _REPOSITORIES_MAX: Final = 4
 async def probe(job: ProbeJob) -> None:
     """Lists, writes, reads and deletes, and opens the cluster's repositories. Raises: OrchestraError."""
     if isinstance(job.location, BucketAddress):
-        job.location.line.patience_seconds = _PATIENCE_SECONDS
+        job.location.line.patience_seconds = BRIEF_PATIENCE_SECONDS
     async with open_destination(job.location, create=True) as destination:
         await destination.sizes()
         name = f"orchestra-probe-{secrets.token_hex(6)}"

@@ -3,7 +3,6 @@
 import asyncio
 import tempfile
 from contextlib import AsyncExitStack
-from typing import Final
 
 from orchestra.aio.waiting import first_of
 from orchestra.client import Client
@@ -13,12 +12,10 @@ from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.children import send, serve
 from orchestra.master.backups.recovery.job import RecoveryJob
 from orchestra.master.backups.restoring.request import Progress, Restore, RestoreRequest
+from orchestra.master.backups.s3.line import BRIEF_PATIENCE_SECONDS, RECOVERED
 from orchestra.master.backups.settings import BucketAddress
 from orchestra.objects.own_names import RESTORER
 from orchestra.pb import recovery_v1_pb2 as pb
-
-# Unlike a restore, a listing cannot say that it waits for the bucket.
-_LISTING_PATIENCE_SECONDS: Final = 20
 
 
 class _Lines:
@@ -46,9 +43,9 @@ async def _run(job: RecoveryJob, restore: Restore) -> None:
     if isinstance(job.location, BucketAddress):
         line = job.location.line
         line.is_proven = True
-        line.on_wait = lambda why: restore.reporter.warn(why or "the bucket answers again")
+        line.on_wait = lambda why: restore.reporter.warn(why or RECOVERED)
         if job.verb == "list":
-            line.patience_seconds = _LISTING_PATIENCE_SECONDS
+            line.patience_seconds = BRIEF_PATIENCE_SECONDS
     async with open_destination(job.location) as destination, AsyncExitStack() as files:
         restore.progress.begin("reading the list of backups")
         catalog = Catalog(job, restore, destination, files)

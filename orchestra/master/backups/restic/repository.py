@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.waiting import in_daemon_thread, in_thread
-from orchestra.base.errors import BadRequest, OrchestraError
+from orchestra.base.errors import ApiError, BadRequest, OrchestraError, Unavailable
 from orchestra.base.restic import FILE_BYTES_MAX
 from orchestra.base.restic.config import new_config
 from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
@@ -40,6 +40,9 @@ _CHUNK_BYTES: Final = 255 << 10
 _REQUEST_BYTES_MAX: Final = FILE_BYTES_MAX + 4096
 # restic's words when a lock keeps it from running.
 _LOCKED: Final = "repository is already locked"
+_INTERRUPTED: Final = re.compile("was interrupted|another (copy|restore) uses")
+# How long a restore that has begun waits for the leader or the agent to come back.
+_RESTART_SECONDS: Final = 300
 
 OnProgress = Callable[[Progress], None]
 
@@ -148,13 +151,26 @@ class Repository:
     async def restore_on_node(
         self, client: "Client", target: VolumeInput, reference: SnapshotReference
     ) -> CopyResult:
-        """Fills an empty snapshot of a PersistentVolume, or replaces a folder."""
+        """Fills an empty snapshot of a PersistentVolume, or replaces a folder.
+
+        The node keeps what it has, so this continues after a restart of the leader or the agent.
+        """
         snapshot = reference.snapshot
         if await self.destination.size(f"{self.path}/snapshots/{snapshot}") is None:
             raise OrchestraError(f"its data is missing: {self.path} has no restic snapshot {snapshot[:8]}")
         task = ResticTask(snapshot=snapshot, size=reference.size)
         gateway, task.password = await self._gateway(Access.READ)
-        return await self._serve_node(gateway, client, target, task)
+        deadline = 0.0
+        while True:
+            fetched = self.traffic.from_destination
+            try:
+                return await self._serve_node(gateway, client, target, task)
+            except ApiError as error:
+                if self.traffic.from_destination > fetched:
+                    deadline = time.monotonic() + _RESTART_SECONDS
+                if time.monotonic() > deadline or not _is_interruption(error):
+                    raise
+            await asyncio.sleep(1)
 
     async def back_up_dump(self, chunks: AsyncIterator[bytes], task: ResticTask) -> str:
         """Adds a snapshot with one file, and returns its ID. If `chunks` raises, none is added."""
@@ -254,6 +270,11 @@ class Repository:
                     continue
                 messages.put_nowait((await gateway.handle(request)).SerializeToString())
         raise OrchestraError("the node has sent no result")
+
+
+def _is_interruption(error: ApiError) -> bool:
+    """Whether a node's command has ended with its connection, or what was left of it blocks the next."""
+    return isinstance(error, Unavailable) or bool(_INTERRUPTED.search(error.message))
 
 
 def take_request(received: bytearray) -> RestRequest | None:

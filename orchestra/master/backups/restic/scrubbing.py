@@ -18,11 +18,11 @@ from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.pb.ledger_v1_pb2 import Source
 
 # All files are read once in this time, as far as the limits for one repository and backup allow.
-_CYCLE_SECONDS: Final = 30 * 86400
+CYCLE_SECONDS: Final = 30 * 86400
 # A small repository is read more often, as far as that costs next to nothing.
 _FOLDER_BYTES_MIN: Final = 16 << 20
 _BUCKET_BYTES_MIN: Final = 16 << 10
-_BYTES_MAX: Final = 8 << 30
+SHARE_BYTES_MAX: Final = 8 << 30
 _SECONDS_MAX: Final = 15 * 60
 _DAMAGED_FILES_MAX: Final = 100
 _FILE: Final = re.compile(r"(data/[0-9a-f]{2}|index|snapshots)/[0-9a-f]{64}")
@@ -30,7 +30,7 @@ _FILE: Final = re.compile(r"(data/[0-9a-f]{2}|index|snapshots)/[0-9a-f]{64}")
 
 def next_share(sizes: Mapping[str, int], after: str, elapsed_seconds: int, bytes_min: int = 0) -> list[str]:
     """Returns the files to read, when the last share ended `elapsed_seconds` ago with the file `after`."""
-    budget = min(max(sum(sizes.values()) * elapsed_seconds // _CYCLE_SECONDS, bytes_min), _BYTES_MAX)
+    budget = min(max(sum(sizes.values()) * elapsed_seconds // CYCLE_SECONDS, bytes_min), SHARE_BYTES_MAX)
     share = []
     for name in sorted(sizes, key=lambda name: (name <= after, name)):
         budget -= sizes[name]
@@ -47,7 +47,7 @@ async def scrub(repository: Repository, source: Source, now: int) -> None:
     sizes = {name: size for name, size in listed.items() if _FILE.fullmatch(name) and size <= FILE_BYTES_MAX}
     suspects = set(source.damage.files)
     deadline = time.monotonic() + _SECONDS_MAX
-    since = max(source.scrubbed or now, now - _CYCLE_SECONDS)
+    since = max(source.scrubbed or now, now - CYCLE_SECONDS)
     bytes_min = _FOLDER_BYTES_MIN if isinstance(repository.destination, LocalFolder) else _BUCKET_BYTES_MIN
     read_bytes = 0
     for name in next_share(sizes, source.scrubbed_file, now - since, bytes_min):
@@ -59,7 +59,7 @@ async def scrub(repository: Repository, source: Source, now: int) -> None:
         source.scrubbed_file = name
         read_bytes += sizes[name]
     # What is left of the budget adds up, until it suffices for the next file.
-    source.scrubbed = min(now, since + _CYCLE_SECONDS * read_bytes // max(sum(sizes.values()), 1))
+    source.scrubbed = min(now, since + CYCLE_SECONDS * read_bytes // max(sum(sizes.values()), 1))
     if source.error:
         # One damaged index makes every command fail.
         suspects.update(name for name in sizes if not name.startswith("data/"))

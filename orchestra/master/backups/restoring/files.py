@@ -1,25 +1,24 @@
 """Fetches a backup's file, and opens it, its keys and its restic repositories."""
 
 import contextlib
+import errno
 import functools
-import math
-import shutil
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.restic.keys import Password
 from orchestra.master.backups import encryption
 from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.outline import StoredContent, fetch_outline, is_bulk
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.settings import Location
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.security.access.keyring.key_file import load_keys
-from orchestra.store.persistence.backup_archive import DataArchive
+from orchestra.store.persistence.backup_archive import CHUNK_BYTES, DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
 
@@ -41,7 +40,7 @@ class BackupSecrets:
 
 
 class LocalBackup(NamedTuple):
-    """A backup whose file is on this computer, perhaps only temporarily."""
+    """A backup whose file is on this computer, perhaps only as a temporary outline (see `outline.py`)."""
 
     file: Path
     # The folder or bucket with the original file. Its restic repositories are there too, if it has any.
@@ -49,6 +48,34 @@ class LocalBackup(NamedTuple):
     secrets: BackupSecrets
     # Whether the user has given the path of the file, as opposed to a folder or an S3 URL.
     is_named_file: bool
+    # Set by `decrypted`, if the file in `location` is encrypted.
+    segments: encryption.Segments | None = None
+
+    @property
+    def content(self) -> StoredContent:
+        """What `file` is the outline of."""
+        return StoredContent(self.file.name, self.file.stat().st_size, self.segments)
+
+    async def item_chunks(self, item: str) -> AsyncGenerator[bytes, None]:
+        """Yields any item of a decrypted backup from `location`. Raises: OrchestraError."""
+        with contextlib.closing(DataArchive(SystemDisk(), self.file)) as archive:
+            place = archive.places()[item]
+        async with open_destination(self.location) as destination:
+            async for chunk in self.content.item_chunks(destination, place):
+                for start in range(0, len(chunk), CHUNK_BYTES):
+                    yield chunk[start : start + CHUNK_BYTES]
+
+    async def check_items(self) -> None:
+        """Reads all items of a decrypted backup. Raises: OrchestraError."""
+        with contextlib.closing(DataArchive(SystemDisk(), self.file)) as archive:
+            places = archive.places()
+            async with open_destination(self.location) as destination:
+                for name, place in places.items():
+                    if is_bulk(name):
+                        async for _ in self.content.item_chunks(destination, place):
+                            pass
+                    else:
+                        archive.read(name)
 
     @property
     def address(self) -> str:
@@ -66,19 +93,37 @@ def volumes_of(file: Path) -> dict[SavedVolume, layout.VolumeInBackup]:
 
 @contextlib.asynccontextmanager
 async def fetched(location: Location, name: str) -> AsyncIterator[Path]:
-    """Yields a backup's file, which for a bucket is a temporary copy."""
+    """Yields a backup's file, which for a bucket is a temporary outline without the store."""
     if isinstance(location, Path):
         yield location / name
         return
-    with tempfile.TemporaryDirectory() as download_dir:
-        file = Path(download_dir, name)
+    with _folder_for_outline(location) as folder:
+        file = Path(folder, name)
         async with open_destination(location) as storage:
-            await storage.get(name, file)
+            size = (await storage.sizes()).get(name)
+            if size is None:
+                # This tells why it is missing.
+                await storage.get(name, file)
+            else:
+                await fetch_outline(storage, StoredContent(name, size), file, with_store=False)
+        yield file
+
+
+async def download_whole(backup: LocalBackup) -> None:
+    """Replaces the outline of `fetched` with the whole file."""
+    if not isinstance(backup.location, Path):
+        async with open_destination(backup.location) as destination:
+            await destination.get(backup.file.name, backup.file)
+
+
+@contextlib.contextmanager
+def _folder_for_outline(location: Location) -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as folder:
         try:
-            yield file
+            yield folder
         except StorageError as error:
-            # The message should name the backup's real location, and not the temporary copy.
-            raise OrchestraError(str(error).replace(download_dir, str(location))) from error
+            # The message should name the backup's real location, and not the temporary file.
+            raise OrchestraError(str(error).replace(folder, str(location))) from error
 
 
 class OpenBackups:
@@ -114,26 +159,26 @@ def _is_encrypted(backup: LocalBackup) -> bool:
 
 @contextlib.asynccontextmanager
 async def decrypted(backup: LocalBackup) -> AsyncIterator[LocalBackup]:
-    """Yields a plain backup as it is, and an encrypted one as a private temporary file."""
-    if not _is_encrypted(backup):
+    """Yields a backup whose store can be read: a plain local file as it is, or else a private outline."""
+    content = await _plain_content(backup) if _is_encrypted(backup) else backup.content
+    if isinstance(backup.location, Path) and content.segments is None:
         yield backup
         return
-    key = await _file_key(backup)
-    with tempfile.TemporaryDirectory() as folder:
-        is_download = not isinstance(backup.location, Path)
-        plain = backup.file if is_download else Path(folder, backup.file.name)
-        size = backup.file.stat().st_size
-        if not is_download and shutil.disk_usage(folder).free < size:
-            raise OrchestraError(
-                f"{tempfile.gettempdir()} has no room for the decrypted backup ({math.ceil(size / 1e6)} MB): "
-                "set $TMPDIR to another folder"
-            )
-        try:
-            await in_thread(encryption.decrypt, backup.file, key, plain)
-        except OSError as error:
-            why = error.strerror or error
-            raise OrchestraError(f"{backup.address}: cannot be decrypted to {plain} ({why})") from error
-        yield backup._replace(file=plain)
+    with _folder_for_outline(backup.location) as folder:
+        file = Path(folder, backup.file.name)
+        async with open_destination(backup.location) as destination:
+            try:
+                await fetch_outline(destination, content, file, with_store=True)
+            except OSError as error:
+                advice = ": set $TMPDIR to another folder" if error.errno == errno.ENOSPC else ""
+                why = f"{error.strerror or error}{advice}"
+                raise OrchestraError(f"{backup.address}: cannot be copied to {folder} ({why})") from error
+        yield backup._replace(file=file, segments=content.segments)
+
+
+async def _plain_content(backup: LocalBackup) -> StoredContent:
+    segments = encryption.Segments(backup.file, await _file_key(backup))
+    return StoredContent(backup.file.name, segments.plain_size, segments)
 
 
 async def _file_key(backup: LocalBackup) -> bytes:

@@ -44,7 +44,7 @@ from orchestra.objects.volumes import AWAITS_DATA, RESTORING
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS, data_sources
 from orchestra.pb import core, storage
-from orchestra.store.replication.backups.backup import check_backup
+from orchestra.store.replication.backups.backup import check_store
 
 
 class Part(NamedTuple):
@@ -59,8 +59,7 @@ async def restore_namespace(
 ) -> int:
     """Restores the backup's namespace `old_name`, and returns the exit code. Raises: OrchestraError."""
     backup = sources.backup
-    # Reads the whole file, and raises if it is damaged.
-    await asyncio.to_thread(check_backup, backup.file)
+    await asyncio.to_thread(check_store, backup.file)
     stored = await stored_objects(backup, with_secrets=True)
     if stored.get(NAMESPACE, "", old_name) is None:
         names = ", ".join(each.metadata.name for each in stored.of_kind(NAMESPACE))

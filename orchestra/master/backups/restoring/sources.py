@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
@@ -17,13 +16,9 @@ from orchestra.master.backups.restoring.files import LocalBackup, OpenBackups, f
 from orchestra.master.backups.restoring.history import name_of
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.objects.volumes.backups import SavedVolume, describe
-from orchestra.store.persistence.backup_archive import DataArchive
-from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.replication.backups.backup import store_in_backup
 
 NO_VOLUMES: Final = "this backup holds no volumes: `orchestra snapshot save --volumes` saves them"
-# How much the search of earlier backups may download from a bucket.
-_DOWNLOAD_BYTES_MAX: Final = 2 << 30
 
 
 class Earlier(NamedTuple):
@@ -44,12 +39,9 @@ def warn_of_flaws(restore: Restore, saved: SavedVolume, data: VolumeInBackup) ->
         restore.reporter.warn(f"Warning: the backup of {describe(saved, data.folder)} {flaw}")
 
 
-async def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
+def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
     """Yields the data of a source that is in the backup's file itself."""
-    with contextlib.closing(DataArchive(SystemDisk(), backup.file)) as archive:
-        reader = archive.chunks(saved.item)
-        while chunk := await asyncio.to_thread(next, reader, b""):
-            yield chunk
+    return backup.item_chunks(saved.item)
 
 
 class SavedSources:
@@ -199,16 +191,9 @@ class SavedSources:
             return None
         async with open_destination(location) as destination:
             stored = backups_among(await destination.sizes())
-        downloaded = 0
         for each in reversed(stored):
             if each.series != own.series or each.taken >= own.taken:
                 continue
-            downloaded += 0 if isinstance(location, Path) else each.size
-            if downloaded > _DOWNLOAD_BYTES_MAX:
-                self._restore.reporter.warn(
-                    f"Warning: {each.name} and older backups are not searched: try --at"
-                )
-                break
             for saved, data in (await self._sources_of(each.name)).items():
                 if not data.problem and matches(saved, data):
                     return Earlier(f"{location}/{each.name}", saved, data)

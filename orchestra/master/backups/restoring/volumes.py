@@ -22,7 +22,7 @@ from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import storage
 from orchestra.pb.trust_v1_pb2 import Keyring
 from orchestra.security.access.backup_keys import read_trust, restored_keys
-from orchestra.store.replication.backups.backup import check_backup, store_in_backup
+from orchestra.store.replication.backups.backup import check_store, store_in_backup
 
 
 async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequence[SavedVolume]) -> int:
@@ -33,8 +33,7 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
     request = restore.request
     if request.to_namespace and not named:
         raise UsageError("--to-namespace needs the names of the claims or folders")
-    # Reads the whole file, and raises if it is damaged.
-    await asyncio.to_thread(check_backup, sources.backup.file)
+    await asyncio.to_thread(check_store, sources.backup.file)
     if not sources.all:
         raise OrchestraError(NO_VOLUMES)
     chosen = named or [each for each in sources.all if request.namespace in ("", each.namespace)]

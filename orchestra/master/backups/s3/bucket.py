@@ -155,7 +155,8 @@ class Bucket:
         async def attempt() -> None:
             nonlocal is_repeat
             # If only the answer was lost, the store has forgotten the upload.
-            if is_repeat and (stored := await self._head(name)) and stored.size == size:
+            stored = await self._head(name) if is_repeat else None
+            if stored and stored.size == size:
                 return
             is_repeat = True
             async with self._send("write", "POST", name, listing, query=upload) as answer:
@@ -172,7 +173,8 @@ class Bucket:
         async def attempt() -> _Receipt:
             nonlocal is_repeat
             # Only the answer may have been lost. And during an outage, this request fails at no cost.
-            if is_repeat and (stored := await self._head(name)) and not part and stored.has_md5(body):
+            stored = await self._head(name) if is_repeat else None
+            if stored and not part and stored.has_md5(body):
                 return _Receipt(stored.etag, is_confirmed=True)
             is_repeat = True
             async with self._send("write", "PUT", name, body, query=part) as answer:
@@ -214,11 +216,13 @@ class _Download:
         # A server may ignore the range.
         offset = self.position if answer.status == HTTPStatus.PARTIAL_CONTENT else 0
         end = self._end if answer.size is None else min(self._end, offset + answer.size)
-        while offset < end and (chunk := await answer.next_chunk()):
+        async for chunk in answer:
             wanted = chunk[self.position - offset : end - offset]
             self._write(wanted)
             self.position += len(wanted)
             offset += len(chunk)
+            if offset >= end:
+                break
 
 
 def _parse_listing(body: bytes) -> tuple[_Listing, str]:

@@ -9,6 +9,9 @@ from typing import Final, TypeVar
 from orchestra.aio.backoff import Backoff
 from orchestra.master.backups.errors import DestinationUnavailable, NoAnswer
 
+# For a call whose answer the user needs at once.
+BRIEF_PATIENCE_SECONDS: Final = 15
+RECOVERED: Final = "the bucket answers again"
 _BACKOFF_MS: Final = (200, 15_000)
 # The patience with an address that has never answered.
 _UNPROVEN_SECONDS: Final = 3

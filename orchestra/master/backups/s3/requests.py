@@ -7,7 +7,7 @@ import hashlib
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
 from http import HTTPStatus
-from typing import Final
+from typing import Final, Self
 from xml.etree.ElementTree import ParseError
 
 import aiohttp
@@ -60,10 +60,10 @@ class _Upload:
     """A body as aiohttp takes it, which reports its progress."""
 
     def __init__(self, content: bytes, on_progress: Callable[[], None]) -> None:
-        self._content = memoryview(content)
+        self._content = content
         self._on_progress = on_progress
 
-    async def __aiter__(self) -> AsyncIterator[memoryview]:
+    async def __aiter__(self) -> AsyncIterator[bytes]:
         for start in range(0, len(self._content), _SENT_CHUNK_BYTES):
             yield self._content[start : start + _SENT_CHUNK_BYTES]
             self._on_progress()
@@ -84,16 +84,24 @@ class Answer:
     def has_md5(self, body: Body) -> bool:
         return self.etag.strip('"').lower() == body.md5.hex()
 
-    async def next_chunk(self) -> bytes:
-        """Returns b"" at the body's end."""
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> bytes:
+        """Returns the next chunk of the body."""
         async with asyncio.timeout(self._stall_seconds):
-            return await self._response.content.readany()
+            chunk = await self._response.content.readany()
+        if not chunk:
+            raise StopAsyncIteration
+        return chunk
 
     async def document(self) -> bytes:
         """Reads a body that is no object. Raises: OrchestraError if it or the status reports an error."""
         body = bytearray()
-        while len(body) < _XML_BYTES_MAX and (chunk := await self.next_chunk()):
+        async for chunk in self:
             body += chunk
+            if len(body) >= _XML_BYTES_MAX:
+                break
         # S3 may answer 200 before it has done the work, and then report a failure in the body.
         if self.status < 300 and not re.match(rb"\s*(<\?[^>]*>\s*)?<Error[\s>]", body):
             return bytes(body)
@@ -175,7 +183,7 @@ class Requests:
                     method,
                     path,
                     headers=dict(headers),
-                    params=query,
+                    params=dict(query),
                     data=_Upload(body.content, extend_limit) if body else None,
                     data_length=len(body.content) if body else None,
                     content_sha256=body.sha256 if body else None,

@@ -13,7 +13,7 @@ a multiple of 512 bytes, and followed by their SHA-256.
 Except for `backup_parts`, this module does blocking file I/O.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b, sha256
@@ -168,13 +168,15 @@ def write_backup(
 def check_backup(path: Path, disk: Disk | None = None) -> BackupInfo:
     """Reads a whole backup, checks it, and returns its summary. Raises: StorageError."""
     disk = disk or SystemDisk()
-    info = _check_store(disk, path)
+    info = check_store(path, disk)
     with closing(DataArchive(disk, path)) as data_archive:
         data_archive.check()
     return info
 
 
-def _check_store(disk: Disk, path: Path) -> BackupInfo:
+def check_store(path: Path, disk: Disk | None = None) -> BackupInfo:
+    """Like `check_backup`, without the data archive."""
+    disk = disk or SystemDisk()
     header = _read_file_header(disk, path)
     metadata, machine, hash_ = _read(disk, path)
     return BackupInfo(
@@ -207,23 +209,37 @@ def copy_without(file: Path, prefixes: Iterable[bytes], copy: Path) -> None:
     write_backup(backup_parts(identity, metadata, chunks=snapshot(machine)), copy)
 
 
-def restore_backup(disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap) -> BackupInfo:
+def begin_restore(disk: Disk, data_dir: Path, resumable: Collection[str] = ()) -> None:
+    """Marks an empty directory as incomplete, so that no member starts from an interrupted restore.
+
+    One that has the mark already may also have the entries `resumable`. Raises: StorageError.
+    """
+    try:
+        disk.make_directory(data_dir)
+        names = set(disk.names(data_dir))
+        if names - ({RESTORING, *resumable} if RESTORING in names else set()):
+            raise StorageError(f"{data_dir}: not empty; restore into a new directory, or move this one away")
+        replace_file(disk, data_dir / RESTORING, b"")
+    except OSError as error:
+        raise disk_failure(data_dir, error) from error
+
+
+def restore_backup(
+    disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, resumable: Collection[str] = ()
+) -> BackupInfo:
     """Creates the data directory of a new member from a backup. `bootstrap` has its ids and the new members.
 
     Raises: StorageError if the file is damaged, or the directory is not empty or not writable.
     """
-    info = _check_store(disk, file)
+    info = check_store(file, disk)
     # As in etcd, a new cluster's id can be derived from a "cluster token" (--initial-cluster-token).
     if bootstrap.cluster_id == info.cluster_id:
         raise WrongIdentity(
             f"{file}: is from cluster {info.cluster_id}, and a restored member needs a new one: choose "
             "another cluster token"
         )
+    begin_restore(disk, data_dir, resumable)
     try:
-        disk.make_directory(data_dir)
-        existing_files = disk.names(data_dir)
-        if existing_files:
-            raise StorageError(f"{data_dir}: not empty; restore into a new directory, or move this one away")
         return _write_data_directory(disk, file, data_dir, bootstrap, info)
     except OSError as error:
         raise disk_failure(data_dir, error) from error
@@ -233,8 +249,6 @@ def _write_data_directory(
     disk: Disk, file: Path, data_dir: Path, bootstrap: Bootstrap, info: BackupInfo
 ) -> BackupInfo:
     """Writes the snapshot, then an empty Raft log (`Journal`), and then the file with the member's ids."""
-    # This empty file marks the directory as incomplete, so that no member starts from an interrupted restore.
-    replace_file(disk, data_dir / RESTORING, b"")
     metadata = SnapshotMetadata(info.index, info.term, bootstrap.configuration)
     identity = identity_of(bootstrap, metadata)
     snapshots = Snapshots(disk, data_dir / SNAPSHOTS, identity)

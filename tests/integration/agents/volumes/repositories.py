@@ -50,9 +50,9 @@ class Repository:
         command = CopyCommand(verb="BACK_UP", source="data", target="copy", **fields)
         return self._run(command, home, Access.APPEND, pause, on_request)
 
-    def recover(self, home):
+    def recover(self, home, on_request=None):
         command = CopyCommand(verb="RECOVER", target="restored")
-        self.inexact = self._run(command, home, Access.READ, None, None).unreadable
+        self.inexact = self._run(command, home, Access.READ, None, on_request).unreadable
         return home / "restored"
 
     def _run(self, command, home, access, pause, on_request):

@@ -5,6 +5,7 @@ from pathlib import PurePath
 
 import pytest
 
+from orchestra.master.backups.images.saving import due_for_check
 from orchestra.master.backups.ledger import entries, mounts, retention, turns
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.plan import Backup
@@ -296,6 +297,17 @@ def test_a_month_of_shares_reads_every_file_once():
         read += next_share(sizes, read[-1], DAY)
     assert sorted(read[1:]) == sorted(sizes)
     assert len(next_share(sizes, "", 400 * DAY)) == 2048
+
+
+def test_a_share_is_never_larger_than_its_time_allows():
+    sizes = {"a": 4 << 20, "b": 4 << 20}
+    assert [next_share(sizes, "", days * DAY) for days in (1, 15, 30)] == [[], ["a"], ["a", "b"]]
+
+
+def test_a_month_of_backups_checks_each_part_of_an_image_once():
+    names = [f"{number:024x}-0" for number in range(300)]
+    checked = [name for day in range(30) for name in due_for_check(names, day * DAY + 5, (day + 1) * DAY + 5)]
+    assert sorted(checked) == names
 
 
 def test_mount_tables():
