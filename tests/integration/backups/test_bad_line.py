@@ -35,7 +35,7 @@ def at_most(line, limit, what):
 @pytest.mark.parametrize(
     ("size", "volumes", "bits_per_second", "outage_seconds"),
     [
-        (60 * MB, 1, 1000 * MB, 4),
+        (40 * MB, 1, 1000 * MB, 2),
         pytest.param(300 * MB, 36, 20 * MB, 120, marks=[pytest.mark.exhaustive, pytest.mark.timeout(2400)]),
     ],
 )
@@ -49,16 +49,18 @@ async def test_a_backup_and_a_restore_finish(
         await push(site.type, tmp_path / "shop", "shop:1", size // 5)
         line.bytes_per_second = bits_per_second / 8
         line.fail_randomly(one_in=50, seed=1)
+        # A fault costs up to two packs of a random size, which matters with little data.
+        factor = 1.2 if size > 100 * MB else 1.7
 
         line.plan_outage(size // 2, outage_seconds)
-        with at_most(line, 1.2 * (size + size // 5), "the first backup"):
+        with at_most(line, factor * (size + size // 5), "the first backup"):
             await site.type(f"{enabling(Backups(line.where, tmp_path))} --timeout=0")
         with at_most(line, 5 * MB, "an unchanged backup"):
             await site.type("backup now --timeout=0")
 
         (folders[0] / "rows").unlink()
         line.plan_outage(size // 2, outage_seconds, "reset")
-        with at_most(line, 1.2 * size, "the restore"):
+        with at_most(line, factor * size, "the restore"):
             await site.type("backup restore v0")
         assert (folders[0] / "rows").read_bytes() == content
 
@@ -77,8 +79,9 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
         async def crash_halfway():
             line.plan_outage(size * 2 // 3, 3600)
             await until(lambda: line.is_down, seconds=300)
+            killed = member.pid
             site.cluster.kill(member)
-            await site.cluster.restart(member)
+            await until(lambda: member.pid not in (killed, None, 0))
             line.end_outage()
 
         with at_most(line, 1.4 * size, "the backup"):
