@@ -84,6 +84,8 @@ class ComposeProjects:
         """Runs after the upgrade."""
         await self._check_data_and_names()
         await self._until_status_names("proxy, wiki")
+        records = "get", "configmap", "orchestra-host-folders", "-n", "wiki", "-o", "yaml", "-s", self._master
+        await until(lambda: self._site.run(*records), lambda said: "file_count" in said[1])
         await self._compose("wiki", "up", "-d")
         await self._send("unchanged")
         await self._until_status_names("proxy")

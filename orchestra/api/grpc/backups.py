@@ -18,6 +18,7 @@ from orchestra.api.requests.pod_streams import PodStreams, session_of_node
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.images.registry.service import RegistryService
 from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, ApiObject
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import PARSE_ERRORS, storage
@@ -222,6 +223,10 @@ class BackupsService:
         if reference.namespace and reference.name:
             with suppress(NotFound):
                 claim = await self.objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+        missing = missing_data.of_claim(claim) if claim and volumes.are_bound(claim, volume) else None
+        if missing is not None:
+            # Such a copy would take the place of the last good one.
+            raise BadRequest(f"{missing.problem}. See `orchestra status`")
         settings = volume_settings(volume, claim)
         command = CopyCommand(
             verb=verb, excludes=entries_of(settings, EXCLUDE), max_pause_seconds=max_pause_seconds(settings)

@@ -198,7 +198,8 @@ def _unstarted_status(status: Status, container: ServiceContainer) -> Status:
         )
     if unscheduled_message(pod):
         text = f"Cannot be scheduled: {unscheduled_message(pod)}"
-        return status._replace(text=text, patience=_UNSCHEDULABLE_SECONDS)
+        patience = _MISSING_DATA_SECONDS if WAITS in text else _UNSCHEDULABLE_SECONDS
+        return status._replace(text=text, patience=patience)
     return _waiting_status(status, container)
 
 

@@ -27,7 +27,7 @@ from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
-from orchestra.hosts.fleet.kept_projects import DataObject, read_data_objects
+from orchestra.hosts.fleet.kept_store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import LOCAL_MASTER, MANAGED_FLAGS, is_older
 from orchestra.hosts.fleet.progress import FleetProgress
@@ -221,13 +221,13 @@ async def uninstall(session: Session) -> int:
                 f"\nBut {master_dir}, with the cluster's objects and keys, is left for you to delete."
             )
         await confirm(session, progress, consequence)
-        data_objects: list[DataObject] = []
+        remains = None
         if departure.leaves_other_masters:
             await leave_other_masters(fleet.cluster, machine, force=options.force)
-        elif not options.delete_data:
-            data_objects = await read_data_objects(fleet.cluster, fleet.print_line)
+        elif MASTER in machine.installed.roles and not options.delete_data:
+            remains = await read_remains(fleet.cluster, fleet.print_line)
         folder = Path(str(machine.installed.settings.get(AGENT, {}).get("data-dir", DATA_DIRS[AGENT])))
-        await removal.uninstall(machine, delete_data=options.delete_data, data_objects=data_objects)
+        await removal.uninstall(machine, delete_data=options.delete_data, remains=remains)
     session.print_line("\nOrchestra is removed from this machine.")
     _report_volumes(session, folder / VOLUMES_FOLDER)
     if departure.next_steps:

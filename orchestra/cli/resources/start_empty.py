@@ -22,6 +22,8 @@ async def start_empty(session: Session, name: str) -> int:
     namespace = session.namespace
     claim = await _find_claim(session, name)
     if claim is not None and missing_data.of_claim(claim):
+        if claim.status.phase == "Lost":
+            raise OrchestraError(f'claim "{name}" has no volume any more: delete it, and create it again')
         await release_claim(session.client, claim)
         await _wait_for_leader(session, name)
         session.print_line(f"persistentvolumeclaim/{name} goes on without its data")

@@ -29,7 +29,7 @@ from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
-from orchestra.hosts.fleet.kept_projects import read_data_objects
+from orchestra.hosts.fleet.kept_store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
@@ -363,8 +363,8 @@ async def reset(session: Session) -> int:
     async with connect_to_fleet(session, saved) as fleet:
         await _inspect_hosts(fleet)
         await _check_fleet_covers_cluster(fleet, force=options.force)
-        data_objects = [] if options.delete_data else await read_data_objects(fleet.cluster, fleet.print_line)
-        uninstall = partial(removal.uninstall, delete_data=options.delete_data, data_objects=data_objects)
+        remains = None if options.delete_data else await read_remains(fleet.cluster, fleet.print_line)
+        uninstall = partial(removal.uninstall, delete_data=options.delete_data, remains=remains)
         await fleet.run_on_each(fleet.remotes, removal.stop_agent_and_pods)
         await fleet.run_on_each(fleet.remotes, uninstall)
         # Only the failed hosts stay saved. If there are none, `save` deletes the fleet and its context.

@@ -28,7 +28,7 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.volumes.copies import COPIES
-from orchestra.objects.volumes.matching import SUPERSEDED
+from orchestra.objects.volumes.matching import CONFIRMING_PATCH, SUPERSEDED, UNCONFIRMED
 from orchestra.objects.volumes.mirror_readiness import has_only_current_copy, record_of
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
@@ -47,6 +47,7 @@ cd "$1/held" || exit
 for file in $(ls -tr); do
     case $file in *.volume) od -An -v -tx1 "$file" | tr -d ' \n'; echo ;; esac
 done"""
+_WRITE_RECORD: Final = 'umask 077; mkdir -p "$1/held" && cat >"$1/held/$2.volume"'
 _READ_IF_PRESENT: Final = '[ ! -e "$1" ] || cat "$1"'
 # After a failover that one host has missed, two hosts list a mirrored volume. The next cluster gets the first
 # one's data, and may delete the image on the other. A second hard link to the image in the folder $1 keeps
@@ -116,7 +117,8 @@ def mark_superseded(oldest_first: Sequence[storage.PersistentVolume]) -> None:
 
 
 def _data_dir(remote: RemoteHost) -> str:
-    return str(remote.installed.settings.get(AGENT, {}).get("data-dir", DATA_DIRS[AGENT]))
+    settings = remote.installed.settings.get(AGENT) or remote.desired_settings(AGENT)
+    return str(settings.get("data-dir", DATA_DIRS[AGENT]))
 
 
 def manifest_path(remote: RemoteHost) -> str:
@@ -208,6 +210,18 @@ async def record_kept_volumes(remote: RemoteHost, data_objects: Sequence[DataObj
     return [_describe(remote, each) for each in kept]
 
 
+async def announce_kept_volumes(remote: RemoteHost) -> None:
+    """Gives an agent that is about to join the records of the host's kept volumes. Raises: OrchestraError.
+
+    A host without a master may not create volumes. Its agent reports them, so that their claims wait.
+    """
+    listed, _ = await read_manifest(remote)
+    for each in await _with_data(remote, listed):
+        if each.spec.claimRef.uid != SUPERSEDED and not volumes.is_mirrored(each):
+            record = reusable_volume(each, remote.name).SerializeToString()
+            await remote.shell.run(_WRITE_RECORD, _data_dir(remote), each.metadata.name, stdin=record)
+
+
 async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> None:
     """Creates the objects of a host's manifest that the cluster lacks. Raises: OrchestraError."""
     listed, data_objects = await read_manifest(remote)
@@ -222,6 +236,9 @@ async def adopt_kept_volumes(cluster: SshClusterClient, remote: RemoteHost) -> N
     missing = [each for each in kept if each.metadata.name not in known]
     if missing:
         await cluster.run("create", "-f", "-", stdin=json.dumps(_list_manifest(missing)).encode())
+    for name in (each.metadata.name for each in kept if each.metadata.name in known):
+        if known[name].spec.claimRef.uid == UNCONFIRMED:
+            await cluster.run("patch", "pv", name, "-p", CONFIRMING_PATCH)
     await _create_if_absent(cluster, _with_namespaces(data_objects_for(kept, data_objects)))
     for volume in missing:
         owner, path = _describe(remote, volume)

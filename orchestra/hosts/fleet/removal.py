@@ -11,13 +11,14 @@ from orchestra.hosts.fleet import firewalls, restoring
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient, UnlistedMachine
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.kept_projects import DataObject
+from orchestra.hosts.fleet.kept_store import Remains, delete_kept_stores, keep_store
 from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RECORD_FILES, RemoteHost, settings_path
 from orchestra.hosts.fleet.service_environment import SESSION_FILE
 from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
+from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import (
     ACCOUNTS_FILE,
     AGENT,
@@ -177,13 +178,11 @@ async def remove_unlisted(fleet: FleetOperation, name: str, machine: UnlistedMac
     await remove(cluster, remote, is_away=True, force=True, delete_data=False)
 
 
-async def uninstall(
-    remote: RemoteHost, *, delete_data: bool, data_objects: Sequence[DataObject] = ()
-) -> None:
+async def uninstall(remote: RemoteHost, *, delete_data: bool, remains: Remains | None = None) -> None:
     """Stops Orchestra and its pods on a host, and deletes Orchestra's files.
 
     Persistent volumes are kept unless `delete_data` is set. If the whole cluster is being deleted, the caller
-    passes the `data_objects` of its Compose projects, which are kept with the volumes.
+    passes its `remains`, which are kept with the volumes.
 
     Raises: OrchestraError.
     """
@@ -199,12 +198,14 @@ async def uninstall(
         )
     folders = []
     kept: Sequence[KeptVolume] = ()
+    agent_dir = remote.installed.settings.get(AGENT, {}).get("data-dir", DATA_DIRS[AGENT])
+    volumes_folder = f"{agent_dir}/{VOLUMES_FOLDER}"
     for role in reversed(remote.installed.roles):
         folder = str(remote.installed.settings[role].get("data-dir", DATA_DIRS[role]))
         await remote.run_orchestra("service", "uninstall", role)
         if role == AGENT:
             await _stop_pods(remote, folder)
-            kept = await record_kept_volumes(remote, data_objects)
+            kept = await record_kept_volumes(remote, remains.data_objects if remains else ())
             # This kills any remaining pods, and deletes all of the agent's data except persistent volumes.
             await remote.run_orchestra("agent", "--reset", f"--data-dir={folder}")
             await shell.run('rm -f "$1"', ServiceLayout(AGENT).guard_rules.as_posix())
@@ -218,7 +219,10 @@ async def uninstall(
                     remote.show_note(f"the data of the {owner} stays in {path}")
         elif folder == DATA_DIRS[MASTER]:
             # Only the default data directory is emptied. One that the user has chosen may hold other files.
-            await _delete_master_data(remote, kept)
+            if delete_data:
+                await delete_kept_stores(remote, volumes_folder)
+            keeps_store = remains is not None and (remains.has_data or bool(kept))
+            await _delete_master_data(remote, kept, volumes_folder, keeps_store=keeps_store)
         # The file ending in .new is left over if a write of the settings was interrupted.
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
         folders.append(folder)
@@ -263,12 +267,22 @@ async def _stop_pods(remote: RemoteHost, data_dir: str) -> None:
         remote.show_note(f"warning: its pods are killed without a stop signal: {reason}")
 
 
-async def _delete_master_data(remote: RemoteHost, kept: Sequence[KeptVolume]) -> None:
+async def _delete_master_data(
+    remote: RemoteHost, kept: Sequence[KeptVolume], volumes_folder: str, *, keeps_store: bool
+) -> None:
     """Empties the master's default data directory, except for volumes that a user has placed inside it."""
     folder = DATA_DIRS[MASTER]
+    spared = [each.path for each in kept]
+    if keeps_store:
+        key_file = str(remote.installed.settings[MASTER].get("key-file", f"{folder}/master.keys"))
+        try:
+            spared.append(await keep_store(remote, folder, key_file, volumes_folder))
+        except CommandFailed as error:
+            remote.show_note(f"warning: {folder} stays, because its Secrets cannot be saved: {error}")
+            return
     # A manifest also reveals the volumes that an earlier or interrupted command has kept.
     manifests = (await remote.shell.run(_FIND_FILES, folder, MANIFEST_NAME)).out.split("\0")[:-1]
-    await remote.shell.run(EMPTY_FOLDER, folder, *manifests, *(each.path for each in kept))
+    await remote.shell.run(EMPTY_FOLDER, folder, *manifests, *spared)
 
 
 async def delete_volumes(remote: RemoteHost, data_dir: str) -> None:

@@ -17,6 +17,7 @@ from orchestra.hosts.doctor.firewalls import masters_ports_advice
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.fleet import kept_volumes, removal
 from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.kept_volumes import announce_kept_volumes
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import is_older
 from orchestra.hosts.fleet.remote import LOCAL_HEAD, RemoteHost
@@ -145,6 +146,7 @@ class Installer:
             if MASTER in machine.host.roles:
                 await joining.join_as_master(self._launch, machine, join)
             else:
+                await announce_kept_volumes(machine)
                 await joining.start_node(self._launch, machine, join)
         except OrchestraError as error:
             if not undo_on_failure:

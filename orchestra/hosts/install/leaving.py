@@ -73,7 +73,7 @@ async def plan_departure(cluster: SshClusterClient, machine: RemoteHost, *, forc
         )
     return Departure(
         f"This ends the cluster on {name}, and deletes its objects, Secrets and pushed images. "
-        "`orchestra snapshot save FILE` makes a backup first.",
+        "If data is kept, a snapshot of the objects and Secrets stays beside it.",
         f"Pods run on without a master on {abbreviate_names(running)}: uninstall there too."
         if running
         else "",

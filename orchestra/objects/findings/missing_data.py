@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes.folder_records import FolderRecord
+from orchestra.objects.volumes.matching import CONFIRMING_PATCH
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
 from orchestra.pb import storage
 
@@ -16,6 +17,7 @@ DATA_MISSING: Final = "orchestra.dev/data-missing"
 START_EMPTY: Final = "orchestra.dev/start-empty"
 # Begins the message of a container or a pod that waits.
 WAITS: Final = "waiting for data, because "
+IN_KEPT_VOLUME: Final = "its data is in the kept volume"
 # `FolderRecord.missing` for a node that was deleted. The leader sets it.
 NODE_IS_GONE: Final = "is gone with that node"
 
@@ -44,6 +46,11 @@ def of_claim(claim: storage.PersistentVolumeClaim) -> Finding | None:
     problem, _, remedy = claim.metadata.annotations.get(DATA_MISSING, "").partition("\n")
     name = f"data/{claim.metadata.namespace}/{claim.metadata.name}"
     return Finding(problem, remedy, is_fatal=False, id=name, is_outage=True) if problem else None
+
+
+def waits_for_kept_volume(claim: storage.PersistentVolumeClaim) -> bool:
+    """Whether a claim's data is in another volume, so that filling its own does not end the wait."""
+    return IN_KEPT_VOLUME in claim.metadata.annotations.get(DATA_MISSING, "")
 
 
 def of_folder(namespace: str, record: FolderRecord) -> Finding:
@@ -93,6 +100,11 @@ def remedy(namespace: str, name: str, steps: Sequence[str], backup_time: str, *,
 
 def restore_command(namespace: str, name: str) -> str:
     return f"`orchestra backup restore {shlex.quote(name)} -n {namespace}`"
+
+
+def confirm_command(volume: storage.PersistentVolume) -> str:
+    """Returns the command that gives a kept volume to the claim of its name."""
+    return f"`orchestra patch pv {volume.metadata.name} -p '{CONFIRMING_PATCH}'`"
 
 
 def start_empty_advice(namespace: str, name: str) -> str:

@@ -13,6 +13,7 @@ from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
+from orchestra.objects.volumes.matching import UNCONFIRMED
 from orchestra.objects.volumes.mirror_support import why_no_pair
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import core, storage
@@ -112,6 +113,13 @@ def _findings(volume: storage.PersistentVolume) -> Iterator[Finding]:
         yield Finding(
             f"node {volumes.node_of(volume)} cannot provide {claim}: {why}", describe_hint, is_fatal=False
         )
+    if volume.spec.claimRef.uid == UNCONFIRMED:
+        problem = f"node {volumes.node_of(volume)} has the data of an earlier cluster's {claim}"
+        remedy = (
+            f"to give it to the next claim of that name, run {missing_data.confirm_command(volume)}. If you "
+            f"do not need it, run `orchestra delete pv {volume.metadata.name}`"
+        )
+        yield Finding(problem, remedy, is_fatal=False)
     if notice := annotations.get(FOUND):
         remedy = f"check its data; then run `orchestra annotate pv {volume.metadata.name} {FOUND}-`"
         yield Finding(f"{claim}: {notice[0].lower()}{notice[1:]}", remedy, is_fatal=False)

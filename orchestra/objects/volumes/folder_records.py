@@ -50,8 +50,9 @@ class Contents(NamedTuple):
     files: tuple[str, ...] = ()
     # Whether the folder has more than NAMES_MAX names, or parts that the node may not read.
     has_more: bool = False
-    # The machine's boot ID if a reboot empties the path, and otherwise "".
+    # The machine's boot ID, and whether a reboot empties the path.
     boot: str = ""
+    is_volatile: bool = False
 
     @property
     def file_count(self) -> int:
@@ -71,8 +72,9 @@ class FolderRecord:
     claim_uid: str = ""
     # As in `Contents`. With no files, there is nothing to lose.
     directory: str = ""
-    boot: str = ""
     file_count: int = 0
+    # Only for a volatile path, whose data is not expected after a reboot.
+    boot: str = ""
     # Samples of `Contents.files`: those that have appeared while a pod ran, and those that it has found,
     # which a new checkout of the project may have too.
     written: tuple[str, ...] = ()
@@ -214,7 +216,7 @@ def refreshed(
     accepted = replace(
         record,
         directory=contents.directory,
-        boot=contents.boot,
+        boot=contents.boot if contents.is_volatile else "",
         is_closed=is_closed,
         missing="",
         set_aside="",

@@ -23,6 +23,10 @@ from orchestra.pb import core, storage
 UNBOUND: Final = "/"
 # No claim has this uid, so no claim is bound to a volume that has it in spec.claimRef.
 SUPERSEDED: Final = "superseded-by-a-newer-volume"
+# The same for a volume that only its node vouches for. An administrator removes it to let the claim have the
+# volume, because a node must not be able to attract the data of any claim.
+UNCONFIRMED: Final = "kept-from-an-earlier-cluster"
+CONFIRMING_PATCH: Final = '{"spec": {"claimRef": {"uid": null}}}'
 # Velero's data mover puts this label into the selector of a claim that it restores.
 _VELERO_RESTORE_LABEL: Final = "velero.io/dynamic-pv-restore"
 # lib-volume-populator, VolSync and KubeVirt's importer end a prime claim's name in this and the other's uid.
@@ -135,11 +139,13 @@ def unused_kept_volume(
     Such a volume is from an earlier cluster, or is one that a restored store lacked. `reserved` has the
     volumes whose claimRef names the claim.
     """
+    # A node's word alone does not stop a claim that has a volume.
+    uids = ("",) if claim.spec.volumeName else ("", UNCONFIRMED)
     kept = [
         each
         for each in reserved
         if volumes.node_of(each)
-        and not each.spec.claimRef.uid
+        and each.spec.claimRef.uid in uids
         and not each.metadata.HasField("deletionTimestamp")
         and not snapshots.is_snapshot_volume(each)
     ]

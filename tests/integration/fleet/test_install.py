@@ -253,8 +253,11 @@ async def test_one_machine_is_repaired_moves_goes_offline_and_gets_its_data_back
         assert "does not go back" in first.root(f"{ORCHESTRA} install --upgrade", 1)
 
         assert "add --yes" in first.root("orchestra uninstall", 2)
-        first.root("orchestra uninstall --yes")
+        first.root("orchestra create secret generic db --from-literal=password=kept")
+        (restore,) = re.findall(r"`sudo (.*) NAMESPACE`", first.root("orchestra uninstall --yes"))
         assert "a new claim default/notes gets the data" in first.root(f"{ORCHESTRA} install --name renamed")
+        first.root(f"{restore} default")
+        assert first.root("orchestra get secret db -o jsonpath={.data.password} | base64 -d") == "kept"
         first.root(f"echo {shlex.quote(NOTES)} | orchestra apply -f -")
         await first.until("curl -s http://127.0.0.1/starts", "started\nstarted\nstarted\n")
         assert "default/notes stays" in first.root("orchestra fleet reset --yes")
@@ -358,6 +361,15 @@ volumes: {KEY: {name: shop_old}}
         compose = "cd /srv/shop && ORCHESTRA_BUILDER=none orchestra compose"
         for key, name in (("old", "pi1"), ("new", "renamed")):
             first.root(f"{ORCHESTRA} install --name {name} --set agent.data-dir=/var/lib/orchestra/node")
+            if key == "old":
+                first.root("orchestra create secret generic db --from-literal=password=kept")
+            else:
+                (store,) = first.root("ls /var/lib/orchestra/node/volumes/kept-cluster-*/*.snapshot").split()
+                assert first.root(f"find {Path(store).parent} -perm /077") == ""
+                first.root(f"orchestra snapshot restore-namespace {store} default")
+                assert (
+                    first.root("orchestra get secret db -o jsonpath={.data.password} | base64 -d") == "kept"
+                )
             first.root(f"echo {shlex.quote(project.replace('KEY', key))} >/srv/shop/compose.yaml")
             first.root(f"{compose} up -d")
             assert "unlimited-size" in first.root("orchestra status && orchestra get pv -o yaml")

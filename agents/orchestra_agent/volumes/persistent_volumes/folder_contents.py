@@ -6,6 +6,7 @@ import re
 import stat
 from collections import deque
 from collections.abc import Iterator
+from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -21,7 +22,6 @@ _NO_DATA: Final = re.compile(
     rf"|.*(\.(pid|lock|sock|tmp)|-(wal|shm|journal)|{re.escape(WORK_SUFFIX)}|{re.escape(ASIDE_INFIX)}.*)",
     re.S,
 )
-_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def read_contents(path: str, *, older_than: float | None = None) -> Contents:
@@ -29,12 +29,12 @@ def read_contents(path: str, *, older_than: float | None = None) -> Contents:
     try:
         status = os.stat(path)
     except (FileNotFoundError, NotADirectoryError):
-        return Contents(boot=_boot_if_volatile(path))
+        return Contents(boot=_boot_id())
     except PermissionError:
         return Contents(has_more=True)
     # File systems reuse an inode's number at once.
     directory = f"{os.statvfs(path).f_fsid:x}/{status.st_ino}.{syscalls.birth_time_ns(path)}"
-    contents = Contents(directory, boot=_boot_if_volatile(path))
+    contents = Contents(directory, boot=_boot_id(), is_volatile=_is_volatile(path))
     if not stat.S_ISDIR(status.st_mode):
         return contents._replace(files=(_hash(""),) if status.st_size else ())
     files = []
@@ -87,8 +87,11 @@ def _hash(relative_path: str) -> str:
     return hashlib.sha256(os.fsencode(relative_path)).hexdigest()[:6]
 
 
-def _boot_if_volatile(path: str) -> str:
-    existing = next(filter(os.path.exists, (path, *map(str, Path(path).parents))))
-    mount = mountinfo.mount_of(existing)
-    is_volatile = is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs")
-    return _BOOT_ID.read_text().strip() if is_volatile else ""
+@cache
+def _boot_id() -> str:
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+def _is_volatile(path: str) -> bool:
+    mount = mountinfo.mount_of(path)
+    return is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs")

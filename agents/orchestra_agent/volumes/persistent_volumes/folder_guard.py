@@ -134,6 +134,8 @@ class FolderGuard(Actor):
                 before = Contents()
             if pod.metadata.uid in folder.pods:
                 self._add_writer(folder, pod, use, before)
+                # This gives a record also to a folder whose containers are stopped.
+                folder.is_closing = not folder.record.file_count
 
     def set_running(self, uid: str, *, is_running: bool) -> None:
         """Notes whether a pod has a running container."""
@@ -149,6 +151,8 @@ class FolderGuard(Actor):
         """Records what a pod has left in its folders. Call it once its processes are gone."""
         self.set_running(uid, is_running=False)
         for folder in [each for each in self._folders.values() if uid in each.pods]:
+            # A container may have been too brief to be seen running.
+            folder.is_closing |= uid in folder.writers and not folder.running and not folder.record.is_closed
             # A file server that hangs must not keep the pod from ending.
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_ANSWER_SECONDS):

@@ -28,6 +28,7 @@ from orchestra.compose import requests
 from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.conversion import SERVICE_LABEL, plan_down
 from orchestra.compose.project import Project
+from orchestra.objects.findings.missing_data import WAITS
 from orchestra.objects.pods.phases import FINISHED, PREDECESSORS, RESTART_REQUESTED, STATE_PREFIX
 from orchestra.pb import batch
 
@@ -210,6 +211,8 @@ async def _restart_in_place(
 
     def has_restarted(container: ServiceContainer) -> bool:
         status = container.status
+        if status.state.waiting.message.startswith(WAITS):
+            return True
         has_run = not status.state.HasField("waiting") or status.state.waiting.reason == "CrashLoopBackOff"
         return container.pod.status.phase in FINISHED or (
             status.restartCount > counts[key_of(container)] and has_run
@@ -224,6 +227,8 @@ async def _restart_in_place(
     finally:
         progress.clear()
     for each in restarted:
+        if each.status.state.waiting.message.startswith(WAITS):
+            raise OrchestraError(f"{each.title} is {each.status.state.waiting.message}")
         if not each.is_running and each.last_exit is not None and each.last_exit.reason == "StartError":
             raise OrchestraError(f"{each.title} cannot start: {describe_exit(each)}")
         progress.say(f"Container {each.title}  Restarted")

@@ -7,7 +7,7 @@ compared across a restore.
 
 No data is deleted because of a node's report: data that is superseded is *set aside* as a snapshot whose name
 begins with SET_ASIDE. Only after a restore can a node take a volume over from another node, or recreate a
-volume.
+volume that a claim gets unasked.
 """
 
 from typing import Final
@@ -28,6 +28,7 @@ from orchestra.objects.volumes.copies import (
     write_copies,
 )
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
+from orchestra.objects.volumes.matching import UNCONFIRMED
 from orchestra.objects.volumes.versions import FAILURE, FOUND, VERSION, advance, version_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
@@ -116,6 +117,22 @@ def recreated_volume(
         use = "A new claim of the same name gets it"
     notice = f"{_NOTICE_PREFIX}: it lacked this volume, whose data is on node {node}. {use}"
     volume.metadata.annotations[FOUND] = notice
+    return volume
+
+
+def unconfirmed_volume(
+    node: str, report: agent.VolumeReport, founded_ns: int
+) -> storage.PersistentVolume | None:
+    """Like `recreated_volume`, for a volume that is older than the cluster, which was founded at this time.
+
+    Its claim waits until an administrator confirms the volume.
+    """
+    # A creationTimestamp is rounded down to a whole second.
+    volume = recreated_volume(node, report, founded_ns - NS_PER_SECOND)
+    if volume is None or snapshots.is_snapshot_volume(volume):
+        return None
+    volume.spec.claimRef.uid = UNCONFIRMED
+    del volume.metadata.annotations[FOUND]
     return volume
 
 

@@ -12,10 +12,15 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import ApiError, BadRequest, Invalid, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
-from orchestra.control.agents.reports.volume_recovery import adopt_node_record, recreated_volume
+from orchestra.control.agents.reports.volume_recovery import (
+    adopt_node_record,
+    recreated_volume,
+    unconfirmed_volume,
+)
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME, POD
+from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME, POD
+from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.failover_readiness import claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import agent_v1_pb2 as agent
@@ -76,6 +81,7 @@ class VolumeReportWriter:
         self._objects = objects
         self._restored_ns = restored_ns
         self._pods = informers.of(POD)
+        self._namespaces = informers.of(NAMESPACE)
         self._volumes = informers.of(PERSISTENT_VOLUME)
         self._recorder = recorder
         self._node = node
@@ -151,8 +157,9 @@ class VolumeReportWriter:
             volume = await objects.mutate(PERSISTENT_VOLUME, "", name, change)
             if volumes.node_of(volume) != volumes.node_of(before):
                 await self._remove_pods(volume, volumes.node_of(before))
-        elif restored := recreated_volume(self._node, report, self._restored_ns):
-            # The restored store lacks the volume, so it is created again from the node's record.
+        elif restored := self._volume_from_record(report):
+            # The store is restored or new, and lacks the volume, so it is created again from the node's
+            # record.
             volume = await objects.create(restored)
         else:
             # The volume must not be recreated, for example because a user has deleted it.
@@ -162,6 +169,12 @@ class VolumeReportWriter:
         if notice and (before is None or notice != before.metadata.annotations.get(FOUND)):
             log.warning(notice, volume=name)
             self._recorder.record(volume, "Warning", "VolumeFound", notice, host=self._node)
+
+    def _volume_from_record(self, report: agent.VolumeReport) -> storage.PersistentVolume | None:
+        first = self._namespaces.get("", "kube-system")
+        if self._restored_ns is not None or first is None:
+            return recreated_volume(self._node, report, self._restored_ns)
+        return unconfirmed_volume(self._node, report, ns_of(first.metadata.creationTimestamp))
 
     async def _remove_pods(self, volume: storage.PersistentVolume, node: str) -> None:
         """Force-deletes the pods on `node` that use the volume.

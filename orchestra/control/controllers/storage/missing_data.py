@@ -25,11 +25,13 @@ from orchestra.control.controllers.storage.plans import missing_data as plans
 from orchestra.control.controllers.storage.plans.copies.restore_placement import NodeData, new_nodes
 from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
 from orchestra.objects import volumes
+from orchestra.objects.copying import copy_of
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.missing_data import DATA_MISSING, START_EMPTY, GoodBackups
-from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import folder_records, folders, matching
+from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.folder_uses import FolderUse
 from orchestra.pb import core, storage
@@ -97,7 +99,9 @@ class MissingDataReconciler:
         kept = matching.unused_kept_volume(claim, self._caches.volumes_for(matching.claim_key(claim)))
         annotations = claim.metadata.annotations
         text = ""
-        if annotations.get(START_EMPTY) == claim.metadata.uid:
+        if plans.has_deleted_volume(claim) and self._caches.volumes.get("", claim.spec.volumeName) is None:
+            text = plans.deleted_volume_text(claim, await self._backups(claim.metadata.namespace))
+        elif annotations.get(START_EMPTY) == claim.metadata.uid:
             if not await self._start_empty(claim, lost, kept):
                 return _AGAIN
         elif lost is not None:
@@ -134,11 +138,16 @@ class MissingDataReconciler:
         lost: storage.PersistentVolume | None,
         kept: storage.PersistentVolume | None,
     ) -> bool:
-        """Erases nothing. Returns False if no node can take the place of a deleted one."""
+        """Erases nothing. Returns False if the request has to wait."""
         if kept is not None:
             await self._change_volume(kept, matching.supersede)
         if lost is None:
             return True
+        if read_copies(lost).task is not None:
+            self._recorder.record(
+                claim, "Normal", "DataMissing", "starting empty waits for the volume's task"
+            )
+            return False
         former = volumes.node_of(lost)
         pods = self._caches.pods_using(matching.claim_key(claim))
         namespace = claim.metadata.namespace
@@ -165,9 +174,10 @@ class MissingDataReconciler:
     async def _change_volume(
         self, volume: storage.PersistentVolume, change: Callable[[storage.PersistentVolume], None]
     ) -> None:
-        changed = await self._objects.mutate(
-            PERSISTENT_VOLUME, *key_of(volume), change, uid=volume.metadata.uid
-        )
+        # This fails if the cached volume is outdated, as when a restore has just given it data or a new node.
+        changed = copy_of(volume)
+        change(changed)
+        changed = await self._objects.update(changed)
         await self._caches.volumes.wait_revision(int(changed.metadata.resourceVersion))
 
     # -- host folders ----------------------------------------------------------------------------------

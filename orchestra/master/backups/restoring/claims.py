@@ -7,6 +7,7 @@ from typing import Final
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError, PreconditionFailed
 from orchestra.client.waiting.claim_filling import annotate, fill, provision
+from orchestra.client.waiting.missing_data import release_claim
 from orchestra.client.waiting.volume_tasks import ClaimedVolume
 from orchestra.client.waiting.watches import watch_object_until
 from orchestra.control.controllers.storage.plans.volumes import CLAIM_DELETED
@@ -18,6 +19,7 @@ from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.sources import SavedSources, full_copy, warn_of_flaws
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import (
     NAMESPACE,
     PERSISTENT_VOLUME,
@@ -258,5 +260,8 @@ async def restore_data(
         restore.progress.begin(f"putting {describe(saved)} in place")
 
     previous = await fill(claim, node, send, is_new=is_new, next_state=next_state)
+    live = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
+    if missing_data.waits_for_kept_volume(live):
+        await release_claim(claim.client, live)
     kept = f"; its previous data is the snapshot {previous}" if previous else ""
     restore.reporter.print_line(f"claim {claim.namespace}/{claim.name} is restored on node {node}{kept}")

@@ -178,6 +178,7 @@ class _NamespaceRestore:
                 "error: no workload is created while data is missing: fix this, and run it again"
             )
             return 1
+        await self._relocation.release_unsaved()
         for each in late:
             await self._attempt(each, self._restore_object(each))
         for each in self._planned:
@@ -223,6 +224,8 @@ class _NamespaceRestore:
                 found[each.old_uid] = saved
                 if data.reference:
                     check_restic(self._backup)
+            elif self._name == self._old_name and self._relocation.has_kept_volume(saved):
+                plan.unbind(claim, "")
             elif volume is not None and volumes.is_provisioned(volume):
                 why = left_out.get(saved)
                 if data is None and why:

@@ -202,6 +202,16 @@ class Relocation:
         )
         return min((each.namespace for each in inside if not each.is_read_only), default="")
 
+    def has_kept_volume(self, saved: SavedVolume) -> bool:
+        """Whether the cluster has a saved claim's own volume for it, as after an uninstallation."""
+        return any(
+            each.metadata.name == saved.volume
+            and volumes.node_of(each) in self._existing
+            and each.status.phase in ("Available", "Bound")
+            and (each.spec.claimRef.namespace, each.spec.claimRef.name) == (saved.namespace, saved.claim)
+            for each in self._of_kind(PERSISTENT_VOLUME)
+        )
+
     def is_in_use(self, folder: HostFolder) -> bool:
         """Whether any workload on a folder's node has data in it or around it."""
         return any(

@@ -19,6 +19,11 @@ def _time_text(seconds: int) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M} UTC"
 
 
+def _backup_time(claim: str, backups: Iterable[GoodBackup]) -> str:
+    taken = max((each.taken for each in backups if each.title == claim), default=0)
+    return _time_text(taken) if taken else ""
+
+
 def lacks_data(volume: storage.PersistentVolume, *, has_node: bool) -> bool:
     """Whether a provisioned volume's folder or node is gone. A mirrored volume has its own rules."""
     is_plain = volumes.node_of(volume) and not volumes.is_mirrored(volume)
@@ -48,9 +53,7 @@ def lost_volume_text(
         target = "" if has_node else f" --to {newest.node}"
         command = f"orchestra volume restore {claim.name} {newest.name} -n {claim.namespace}{target}"
         kept = f"restore its copy of {_time_text(newest.time)} on node {newest.node} with `{command}`"
-    taken = max((each.taken for each in backups if each.title == claim.name), default=0)
-    backup_time = _time_text(taken) if taken else ""
-    remedy = missing_data.remedy(claim.namespace, claim.name, [step, kept], backup_time)
+    remedy = missing_data.remedy(claim.namespace, claim.name, [step, kept], _backup_time(claim.name, backups))
     return f"claim {claim.namespace}/{claim.name} lacks its data: {why}\n{remedy}"
 
 
@@ -58,15 +61,37 @@ def kept_volume_text(claim: storage.PersistentVolumeClaim, kept: storage.Persist
     """Returns the annotation DATA_MISSING of a claim that does not get the volume which was kept for it."""
     namespace = claim.metadata.namespace
     name = claim.metadata.name
-    place = f"its data is in the kept volume {kept.metadata.name} on node {volumes.node_of(kept)}"
+    place = f"{missing_data.IN_KEPT_VOLUME} {kept.metadata.name} on node {volumes.node_of(kept)}"
     if claim.spec.volumeName:
         why = f"{place}, which has appeared after the claim got a new volume"
         step = "delete the claim, which erases the new volume, and create it again"
+    elif kept.spec.claimRef.uid:
+        why = f"{place}, which is from an earlier cluster"
+        step = f"let an administrator run {missing_data.confirm_command(kept)}"
     else:
         size = kept.spec.capacity["storage"].string
         why = f"{place}, which {matching.mismatch(claim, kept)}"
         step = f"create the claim again with the size {size} and the modes {','.join(kept.spec.accessModes)}"
     remedy = f"{step}. {missing_data.start_empty_advice(namespace, name)}"
+    return f"claim {namespace}/{name} lacks its data: {why}\n{remedy}"
+
+
+def has_deleted_volume(claim: storage.PersistentVolumeClaim) -> bool:
+    """Whether the volume that Orchestra had provisioned for a claim is gone, if there is none of its name."""
+    provisioner = claim.metadata.annotations.get(volumes.PROVISIONER_ANNOTATIONS[0], volumes.PROVISIONER)
+    is_own = provisioner == volumes.PROVISIONER and claim.spec.volumeName == volumes.name_for(claim)
+    return is_own and claim.status.phase == "Lost"
+
+
+def deleted_volume_text(claim: storage.PersistentVolumeClaim, backups: Iterable[GoodBackup]) -> str:
+    """Returns the annotation DATA_MISSING of a claim that `has_deleted_volume`."""
+    namespace = claim.metadata.namespace
+    name = claim.metadata.name
+    taken = _backup_time(name, backups)
+    backup = f"its last good backup, of {taken}," if taken else "a backup, if it has one,"
+    why = f"its PersistentVolume was deleted, which leaves the folder {claim.spec.volumeName} on its node"
+    restore = f"delete the claim and restore {backup} with {missing_data.restore_command(namespace, name)}"
+    remedy = f"create that volume again, or {restore}. To go on without the data, create the claim again"
     return f"claim {namespace}/{name} lacks its data: {why}\n{remedy}"
 
 

@@ -4,11 +4,17 @@ from copy import deepcopy
 
 import pytest
 
-from orchestra.control.agents.reports.volume_recovery import TAKEOVER_NS, adopt_node_record, recreated_volume
+from orchestra.control.agents.reports.volume_recovery import (
+    TAKEOVER_NS,
+    adopt_node_record,
+    recreated_volume,
+    unconfirmed_volume,
+)
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.matching import UNCONFIRMED
 from orchestra.objects.volumes.mirrors import Mirror, write_mirror
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
@@ -121,6 +127,13 @@ def test_only_a_volume_that_a_restore_has_lost_is_brought_back():
     assert not recreated_volume("n2", report, RESTORED_NS)
     report.held.metadata.deletionTimestamp.seconds = 1
     assert not recreated_volume("n1", report, RESTORED_NS)
+
+
+def test_a_volume_of_an_earlier_cluster_comes_back_but_binds_to_no_claim_unasked():
+    report = wire.VolumeReport(held=World().volume, has_data=True)
+    report.held.metadata.creationTimestamp.seconds = 999
+    assert unconfirmed_volume("n1", report, 1000 * S).spec.claimRef.uid == UNCONFIRMED
+    assert not unconfirmed_volume("n1", report, 999 * S)
 
 
 @pytest.mark.parametrize("stored_source", ["", "pvc-own"])

@@ -1,0 +1,196 @@
+"""Claims and folders that lack their data name the way back, and wait until their owner chooses otherwise."""
+
+import asyncio
+from dataclasses import replace
+
+from orchestra.control.controllers.storage.plans.claims import new_volume
+from orchestra.objects import volumes
+from orchestra.objects.findings import missing_data
+from orchestra.objects.findings.missing_data import START_EMPTY, GoodBackup
+from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.volumes import folder_records, matching
+from orchestra.objects.volumes.copies import Copies, Copy, write_copies
+from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
+from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.pb import apps, core, storage
+from orchestra.store.folder_caches import FolderCaches
+from tests.unit.control.controllers.cluster import World
+from tests.unit.store.samples import sample
+
+CLAIM = PERSISTENT_VOLUME_CLAIM, "default", "data"
+LOCAL = storage.StorageClass(
+    metadata={"name": "local"}, provisioner=volumes.PROVISIONER, reclaimPolicy="Delete"
+)
+
+
+def with_backups(world: World) -> None:
+    async def good_backups(namespace: str) -> list[GoodBackup]:
+        return [GoodBackup("data", 86400), GoodBackup("/srv", 2 * 86400)]
+
+    world.group.good_backups = good_backups
+
+
+def claim_of_size(size: str) -> storage.PersistentVolumeClaim:
+    claim = sample(PERSISTENT_VOLUME_CLAIM, "data")
+    claim.spec.storageClassName = "local"
+    claim.spec.resources.requests["storage"].string = size
+    claim.metadata.annotations[volumes.SELECTED_NODE] = "n1"
+    return claim
+
+
+async def provided_claim(world: World) -> str:
+    """Returns the name of the claim's volume."""
+    with_backups(world)
+    await world.objects.create(LOCAL)
+    await world.objects.create(claim_of_size("1Gi"))
+    name = (await world.until(*CLAIM, lambda claim: claim.spec.volumeName)).spec.volumeName
+    await annotate(world, name, {volumes.PROVIDED: "1Gi"})
+    return name
+
+
+async def annotate(world: World, name: str, annotations: dict[str, str]) -> None:
+    await world.objects.mutate(
+        PERSISTENT_VOLUME, "", name, lambda it: it.metadata.annotations.update(annotations)
+    )
+
+
+async def keep_volume(world: World, uid: str = "") -> None:
+    former = claim_of_size("1Gi")
+    former.metadata.uid = "former"
+    kept = new_volume(former, LOCAL, "n2")
+    kept.spec.claimRef.uid = uid
+    await world.objects.create(kept)
+
+
+async def finding(world: World) -> str:
+    return str(missing_data.of_claim(await world.until(*CLAIM, missing_data.of_claim)))
+
+
+async def start_empty(world: World) -> None:
+    await world.objects.mutate(
+        *CLAIM, lambda it: it.metadata.annotations.update({START_EMPTY: it.metadata.uid})
+    )
+    await world.until(*CLAIM, lambda claim: not missing_data.of_claim(claim))
+
+
+async def test_a_missing_folder_names_the_kept_copy_and_the_backup_before_starting_empty(
+    world: World,
+) -> None:
+    name = await provided_claim(world)
+    copies = Copies(snapshots=[Copy("monday", "n2", "snapshots/monday", 0)])
+    await world.objects.mutate(PERSISTENT_VOLUME, "", name, lambda volume: write_copies(volume, copies))
+    await annotate(world, name, {FAILURE: f"/volumes/data{FOLDER_IS_MISSING}"})
+    text = await finding(world)
+    ways = (
+        "volume restore data monday",
+        "of 1970-01-02 00:00 UTC",
+        "backup restore data -n",
+        "start-empty data",
+    )
+    assert sorted(ways, key=text.index) == list(ways)
+    revision = await world.settle()
+    await asyncio.sleep(600)
+    assert world.store.revision == revision
+    await start_empty(world)
+    assert volumes.PROVIDED not in (await world.objects.get(PERSISTENT_VOLUME, "", name)).metadata.annotations
+    assert START_EMPTY not in (await world.objects.get(*CLAIM)).metadata.annotations
+
+
+async def test_the_wait_for_a_deleted_node_ends_when_it_joins_or_on_another_node(world: World) -> None:
+    name = await provided_claim(world)
+    await world.objects.delete(NODE, "", "n1")
+    assert "node n1, which no longer exists" in await finding(world)
+    await world.objects.create(core.Node(metadata={"name": "n1"}))
+    await world.until(*CLAIM, lambda claim: not missing_data.of_claim(claim))
+    await world.objects.delete(NODE, "", "n1")
+    await finding(world)
+    await start_empty(world)
+    assert volumes.node_of(await world.objects.get(PERSISTENT_VOLUME, "", name)) == "n2"
+
+
+async def test_a_claim_whose_volume_is_deleted_by_force_names_its_backup(world: World) -> None:
+    name = await provided_claim(world)
+    await world.until(*CLAIM, lambda claim: claim.status.phase == "Bound")
+    await world.objects.delete(PERSISTENT_VOLUME, "", name)
+    await world.objects.mutate(PERSISTENT_VOLUME, "", name, lambda it: it.metadata.ClearField("finalizers"))
+    assert "its last good backup, of 1970-01-02" in await finding(world)
+
+
+async def test_a_claim_that_cannot_have_its_kept_volume_gets_no_empty_one_unasked(world: World) -> None:
+    await world.objects.create(LOCAL)
+    await keep_volume(world)
+    await world.objects.create(claim_of_size("2Gi"))
+    assert "on node n2, which is too small" in await finding(world)
+    await world.settle()
+    assert len(world.informers.of(PERSISTENT_VOLUME)) == 1
+    await start_empty(world)
+    await world.until(*CLAIM, lambda claim: claim.spec.volumeName == volumes.name_for(claim))
+    assert (
+        await world.objects.get(PERSISTENT_VOLUME, "", "pvc-former")
+    ).spec.claimRef.uid == matching.SUPERSEDED
+
+
+async def test_a_volume_of_an_earlier_cluster_is_bound_once_it_is_confirmed(world: World) -> None:
+    await world.objects.create(LOCAL)
+    await keep_volume(world, matching.UNCONFIRMED)
+    await world.objects.create(claim_of_size("1Gi"))
+    assert "orchestra patch pv pvc-former" in await finding(world)
+    await world.objects.mutate(
+        PERSISTENT_VOLUME, "", "pvc-former", lambda it: it.spec.claimRef.ClearField("uid")
+    )
+    await world.until(*CLAIM, lambda it: it.spec.volumeName == "pvc-former" and not missing_data.of_claim(it))
+
+
+async def test_a_claim_waits_if_a_restored_store_learns_of_its_volume_too_late(world: World) -> None:
+    await provided_claim(world)
+    await keep_volume(world)
+    assert "has appeared after the claim got a new volume" in await finding(world)
+
+
+async def deploy(world: World, replicas: int) -> FolderRecord:
+    """Runs a Deployment whose data was on another node, and returns what its node reports."""
+    with_backups(world)
+    deployment = apps.Deployment(metadata={"namespace": "default", "name": "db"}, spec={"replicas": replicas})
+    deployment.spec.selector.matchLabels["app"] = "db"
+    template = deployment.spec.template
+    template.metadata.labels["app"] = "db"
+    template.spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/db"
+    template.spec.containers.add(name="db", image="db").volumeMounts.add(name="data", mountPath="/data")
+    await world.objects.create(deployment)
+    await world.rolled_out("db")
+    former = FolderRecord("n1", "/srv/db", ("deployment db /srv/db",), file_count=1, written=("a",))
+    node = next(pod.spec.nodeName for pod in world.active() if pod.spec.nodeName != "n1")
+    waiting = replace(former, node=node, missing="does not exist", former_node="n1", former_path="/srv/db")
+    config_map = core.ConfigMap(metadata={"namespace": "default", "name": RECORDS})
+    for each in (former, waiting):
+        folder_records.put(config_map, each)
+    await world.objects.create(config_map)
+    return waiting
+
+
+def record_on(node: str, config_map: core.ConfigMap) -> FolderRecord:
+    return next(each for each in folder_records.read_records(config_map) if each.node == node)
+
+
+async def test_a_pod_that_waits_on_another_node_is_told_its_backup_and_goes_back(world: World) -> None:
+    world.kill_node("n1")
+    await asyncio.sleep(5)
+    waiting = await deploy(world, replicas=1)
+    stored = await world.until(CONFIG_MAP, "default", RECORDS, lambda it: record_on(waiting.node, it).remedy)
+    assert (
+        "1970-01-03 00:00 UTC, with `orchestra backup restore /srv -n"
+        in record_on(waiting.node, stored).remedy
+    )
+    (pod,) = world.active()
+    assert FolderCaches(world.informers).nodes_with_data(pod) == {"n1"}
+    await asyncio.sleep(60)
+    assert world.active() == [pod]
+    world.revive_node("n1")
+    await asyncio.sleep(15)
+    await world.gone(POD, "default", pod.metadata.name)
+
+
+async def test_interchangeable_replicas_have_a_folder_on_each_node(world: World) -> None:
+    waiting = await deploy(world, replicas=3)
+    await world.until(CONFIG_MAP, "default", RECORDS, lambda it: record_on(waiting.node, it).approval)
+    assert not FolderCaches(world.informers).nodes_with_data(world.active()[0])
