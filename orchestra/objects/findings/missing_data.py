@@ -99,6 +99,8 @@ def remedy(namespace: str, name: str, steps: Sequence[str], backup_time: str, *,
 
 
 def restore_command(namespace: str, name: str) -> str:
+    """`name` is a claim or a folder. An application or a namespace may have a claim's name too."""
+    name = name if name.startswith((".", "/")) else f"volume/{name}"
     return f"`orchestra backup restore {shlex.quote(name)} -n {namespace}`"
 
 

@@ -10,6 +10,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.missing_data import restore_command
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, claim_of
@@ -38,9 +39,7 @@ def lost_volume_findings(
         if is_lost and is_claimed and not volumes.is_marked_for_erasure(volume):
             namespace, name = claim_of(volume)
             problem = f"claim {namespace}/{name} was on node {node}, which no longer exists"
-            remedy = (
-                f"unless it has a copy on another node, run `orchestra backup restore {name} -n {namespace}`"
-            )
+            remedy = f"unless it has a copy on another node, run {restore_command(namespace, name)}"
             yield Finding(problem, remedy, is_fatal=False)
 
 

@@ -111,7 +111,7 @@ async def test_one_command_brings_back_projects_and_a_stateful_set(site, tmp_pat
     assert "5 of 5 volumes" in (await admin.type(f"snapshot save {tmp_path}/backup --volumes")).out
 
     await lose_n1(site)
-    assert "backup restore rows" in (await notes.type("compose up -d", code=1)).err
+    assert "backup restore volume/rows" in (await notes.type("compose up -d", code=1)).err
     shutil.rmtree(notes.path)
     # The new node has a fresh clone of this project.
     (wiki.path / "data/rows").rename(wiki.path / "data/.gitkeep")

@@ -41,7 +41,7 @@ def source_reports(
         if source.copies and entries.saved_as(source) not in listed:
             row = _row(ledger, source, entries.name_of(source), source)
             row.state = "Gone"
-            row.reason = f"`{restore_command(source)}` restores it"
+            row.reason = f"{restore_command(source)} restores it"
             if settings is not None and settings.keep:
                 until = time_text((source.gone_since or now) + settings.keep_deleted_seconds)
                 row.reason += f" until {until.partition('T')[0]}"

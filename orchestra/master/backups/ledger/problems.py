@@ -1,6 +1,5 @@
 """Words the problems of scheduled backups, for `status`, `doctor`, the dashboard and notifications."""
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
@@ -8,6 +7,7 @@ from typing import Final
 
 from orchestra.master.backups.ledger.entries import best_copies, is_emptied, last_good, name_of
 from orchestra.master.backups.ledger.mounts import looks_mistyped, looks_unmounted
+from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.schedules import Schedule
@@ -42,13 +42,11 @@ def find_problems(
 
 
 def restore_command(source: Source) -> str:
-    """Returns the command that restores a source from its last good backup."""
+    """Returns the command that restores a source from its last good backup, in backticks."""
     if source.type == "dump":
-        return shlex.join(
-            ["orchestra", "backup", "restore", source.title, "dump", "-n", source.namespace, "-o", "."]
-        )
-    name = source.title if source.title.startswith((".", "/")) else f"volume/{source.claim}"
-    return shlex.join(["orchestra", "backup", "restore", name, "-n", source.namespace])
+        return f"`orchestra backup restore {source.title} dump -n {source.namespace} --output .`"
+    name = source.title if source.title.startswith((".", "/")) else source.claim
+    return missing_data.restore_command(source.namespace, name)
 
 
 def time_text(time: int) -> str:
@@ -182,8 +180,7 @@ def _of_source(source: Source, now: int) -> Iterator[Problem]:
     if is_emptied(source):
         remedy = f"If that is intended, run `orchestra backup now --accept {name}`."
         if best_copies(source.copies):
-            restore = f"`{restore_command(source)}`"
-            remedy += f" Otherwise, {restore} brings the data back."
+            remedy += f" Otherwise, {restore_command(source)} brings the data back."
         text = f"In the newest backup, {subject} {shrinkage(source)} ({age()})."
         yield Problem(id=f"backups/emptied/{name}", text=text, remedy=remedy, is_warning=True)
 

@@ -19,6 +19,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.volumes.backups import DataSource
 from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized
 from orchestra.objects.volumes.inventory import WORKLOAD_KINDS, data_sources
+from orchestra.objects.workloads.replica_claims import replica_claims_of
 from orchestra.pb import apps, core
 
 VOLUME: Final = "volume"
@@ -177,9 +178,10 @@ def _claims_of(
     workload: ApiObject, pod: core.Pod, sources: Sequence[DataSource]
 ) -> Iterator[tuple[str, str]]:
     """Yields the names of a workload's volumes, each with a claim."""
+    of_other_replicas = replica_claims_of(workload.metadata)
     for volume in pod.spec.volumes:
         if claim := volumes.claim_name(pod, volume):
-            yield volume.name, claim
+            yield from ((volume.name, each) for each in (claim, *of_other_replicas.get(claim, ())))
     if isinstance(workload, apps.StatefulSet):
         first = workload.spec.ordinals.start
         for template in (each.metadata.name for each in workload.spec.volumeClaimTemplates):

@@ -13,6 +13,7 @@ from orchestra.master.backups.restoring.history import SourceName, histories
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes.backups import BACKUP
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS
+from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
 from orchestra.pb import apps, core, networking, storage
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger
 
@@ -121,10 +122,13 @@ def test_an_application_is_restored_without_its_volume_that_backups_leave_out():
     assert meaning("web", workload("web", "shop", "rows", "cache"), volume)[1] == ["rows"]
 
 
-def test_a_stateful_set_has_the_claims_of_its_replicas():
+def test_a_workload_has_the_claims_of_its_replicas():
     db = apps.StatefulSet(metadata={"name": "db", "namespace": "shop"}, spec={"replicas": 2})
     db.spec.volumeClaimTemplates.add().metadata.name = "data"
     assert meaning("db", db) == ("statefulset/db -n shop", ["data-db-0", "data-db-1"])
+    web = workload("web", "shop", "cache")
+    web.metadata.annotations[REPLICA_CLAIMS] = '{"cache": ["cache-2"]}'
+    assert meaning("web", web)[1] == ["cache", "cache-2"]
 
 
 def test_a_deleted_application_gets_back_what_serves_it_and_nothing_else():

@@ -84,7 +84,7 @@ async def test_a_missing_folder_names_the_kept_copy_and_the_backup_before_starti
     ways = (
         "volume restore data monday",
         "of 1970-01-02 00:00 UTC",
-        "backup restore data -n",
+        "backup restore volume/data -n",
         "start-empty data",
     )
     assert sorted(ways, key=text.index) == list(ways)
