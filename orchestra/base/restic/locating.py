@@ -4,6 +4,7 @@ No other version is used. Older ones alter link targets and fill holes, and Orch
 repositories too, so it has to know their format.
 """
 
+import functools
 import os
 import re
 import shutil
@@ -41,12 +42,19 @@ def _programs() -> Iterator[str]:
 
 def _has_tested_version(program: str) -> bool:
     try:
-        output = subprocess.check_output(
-            [program, "version"], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, timeout=_VERSION_SECONDS
-        )
+        status = os.stat(program)
+        return _version_of(program, status.st_ino, status.st_ctime_ns).startswith(f"{VERSION}.")
     except (OSError, subprocess.SubprocessError):
         return False
-    return bool(re.search(rf"restic v?{re.escape(VERSION)}\.", output.decode(errors="replace")))
+
+
+@functools.lru_cache
+def _version_of(program: str, *_file_version: int) -> str:
+    output = subprocess.check_output(
+        [program, "version"], stdin=subprocess.DEVNULL, stderr=subprocess.STDOUT, timeout=_VERSION_SECONDS
+    )
+    match = re.search(r"restic v?(\S+)", output.decode(errors="replace"))
+    return match[1] if match else ""
 
 
 def find_restic() -> str:

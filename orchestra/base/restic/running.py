@@ -62,8 +62,6 @@ class Restic:
     on_line: Callable[[bytes], None] | None = None
     # Is called ten times a second. An exception ends the command.
     check: Callable[[], None] | None = None
-    # Gets the output in chunks, in place of the caller of `run`. An exception ends the command.
-    on_output: Callable[[bytes], None] | None = None
     # Is called between fork and exec. restic then has its temporary files in `work_folder`, and uses UTC.
     confine: Callable[[], None] | None = None
 
@@ -125,9 +123,6 @@ class Restic:
         if self.on_line:
             while line := process.stdout.readline(_LINE_BYTES_MAX):
                 self.on_line(line)
-        if self.on_output:
-            while chunk := process.stdout.read(_LINE_BYTES_MAX):
-                self.on_output(chunk)
         output = process.stdout.read(_OUTPUT_BYTES_MAX)
         if len(output) == _OUTPUT_BYTES_MAX:
             raise ResticFailed("restic has printed too much")

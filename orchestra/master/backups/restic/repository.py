@@ -187,11 +187,6 @@ class Repository:
             raise OrchestraError("restic has written no snapshot")
         return gateway.new_snapshot
 
-    async def read_dump(self, snapshot: str, write: Callable[[bytes], None]) -> None:
-        """Passes the file of `back_up_dump` to `write`, in another thread."""
-        arguments = ["dump", "--quiet", "--no-lock", snapshot, DUMP_FILE]
-        await self._run_with(*await self._gateway(Access.READ), arguments, on_output=write)
-
     async def _gateway(self, access: Access) -> tuple[Gateway, str]:
         """Returns a gateway for one restic command, and that command's password."""
         password, key_file = temporary_key(await self.master_key())
@@ -210,7 +205,6 @@ class Repository:
         password: str,
         arguments: Sequence[str],
         stdin: bytes | Iterable[bytes] = b"",
-        on_output: Callable[[bytes], None] | None = None,
     ) -> bytes:
         loop = asyncio.get_running_loop()
         has_ended = False
@@ -222,7 +216,7 @@ class Repository:
             return asyncio.run_coroutine_threadsafe(gateway.handle(request), loop).result()
 
         program = await in_thread(require_restic, "this computer")
-        restic = Restic(program, handle, self.cache, work_folder=self.cache, on_output=on_output)
+        restic = Restic(program, handle, self.cache, work_folder=self.cache)
         async with _releasing_locks(gateway):
             try:
                 return await in_daemon_thread(lambda: restic.run(arguments, password, stdin))

@@ -18,6 +18,7 @@ from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
 from orchestra.master.backups.ledger import entries
 from orchestra.master.backups.restic import layout, scrubbing
+from orchestra.master.backups.restic.browsing import read_newest_keys
 from orchestra.master.backups.restic.repository import OnProgress, Repository
 from orchestra.master.backups.restic.sources import save_source
 from orchestra.master.backups.survey import SHORT_ID_CHARS
@@ -87,15 +88,14 @@ class ResticBackup:
     async def _save_keys(self, repository: Repository, keys: trust.MasterKeys) -> None:
         """Adds a snapshot if the keys have changed. The newest keys also decrypt all older backups."""
         content = encode_keys(trust.MasterKeys(keyring=export_keyring(keys.trust, keys.keyring)))
-        read_newest = ["dump", "latest", layout.KEYS_FILE]
         await repository.create_if_missing()
         has_snapshots = await self._destination.sizes_below(f"{repository.path}/snapshots")
-        if has_snapshots and await repository.read(read_newest) == content:
+        if has_snapshots and await read_newest_keys(repository) == content:
             return
         await repository.run(
             ["backup", "--quiet", "--stdin", f"--stdin-filename={layout.KEYS_FILE}"], content
         )
-        if has_snapshots and await repository.read(read_newest) != content:
+        if has_snapshots and await read_newest_keys(repository) != content:
             raise OrchestraError(f"{repository.path} has a snapshot from the future: `restic forget` it")
 
     async def save(

@@ -250,8 +250,10 @@ async def key_file_of(backup: LocalBackup) -> AsyncIterator[Path | None]:
         return
     if not secrets.password:
         raise UsageError(f"the backup's Secrets are encrypted: {_SET_A_FLAG}")
+    from orchestra.master.backups.restic.browsing import read_newest_keys
+
     async with open_repository(backup, path) as repository:
-        content = await repository.read(["dump", "latest", layout.KEYS_FILE])
+        content = await read_newest_keys(repository)
     # Only the user can enter this folder.
     with tempfile.TemporaryDirectory() as folder:
         key_file = Path(folder, layout.KEYS_FILE)
