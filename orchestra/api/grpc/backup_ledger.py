@@ -35,6 +35,8 @@ class Switch(Protocol):
 
     async def enable(self, request: pb.EnableRequest, ask: AskMaster) -> pb.EnableResponse: ...
 
+    async def change_password(self, request: pb.ChangePasswordRequest) -> pb.EnableResponse: ...
+
     async def disable(self) -> pb.DisableResponse: ...
 
     async def check_master(self) -> pb.MasterCheck: ...
@@ -78,6 +80,13 @@ class BackupLedgerService:
         if self._agents.hub is None or self.switch is None:
             return await self._forward("Enable", request, context)
         return await (await self.switch()).enable(request, self._ask_master)
+
+    async def ChangePassword(
+        self, request: pb.ChangePasswordRequest, context: Context
+    ) -> pb.EnableResponse | bytes:
+        if self._agents.hub is None or self.switch is None:
+            return await self._forward("ChangePassword", request, context)
+        return await (await self.switch()).change_password(request)
 
     async def Disable(self, request: pb.DisableRequest, context: Context) -> pb.DisableResponse | bytes:
         if self._agents.hub is None or self.switch is None:

@@ -39,7 +39,7 @@ class Key:
     """AES-256-CTR with Poly1305-AES."""
 
     def __init__(self, secret: bytes) -> None:
-        """`secret` is the key for the cipher, followed by `k` and `r` for the MAC."""
+        """Splits `secret` into the key for the cipher, and `k` and `r` for the MAC."""
         if len(secret) != _SECRET_BYTES:
             raise ValueError("a key has the wrong length")
         self.secret = secret

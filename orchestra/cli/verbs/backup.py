@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import DeadlineExceeded, NotSupported, OrchestraError, Unavailable, UsageError
@@ -34,6 +35,11 @@ _AT_FLAG: Final = Flag(
     "at",
     "Use the last backup before this time: an age such as 7d or 36h, 2026-03-01T02:30:00Z, or a local time "
     "or date (default: the last good backup).",
+)
+_KEYS_STAY: Final = (
+    "The keys that encrypt the data stay the same, so a copy of them that was made with the old password "
+    "still reads old and new backups there. After such a leak, run `orchestra cluster rotate-secret-key`, "
+    "and use a new destination."
 )
 _SETTING_FLAGS: Final = (
     Flag("password-file", "A file with the password that encrypts the backups. Keep a copy of it."),
@@ -115,6 +121,37 @@ async def _enable(session: Session) -> int:
     session.print_line(printable(f"Backups to {response.destination} are on."))
     session.warn_all([printable(f"warning: {each}") for each in response.warnings])
     return await _wait_for_backup(session, response.ticket, before)
+
+
+async def _password(session: Session) -> int:
+    from orchestra.master.backups import validation
+    from orchestra.master.backups.credentials import load_password
+
+    session.reject_arguments()
+    options = session.options
+    if not options.password_file:
+        raise UsageError("--password-file is required: make one with `openssl rand -hex 24 >new-password`")
+    request = pb.ChangePasswordRequest(password=load_password(options.password_file), series=options.series)
+    if options.old_password_file:
+        request.old_password = load_password(options.old_password_file)
+    with _explaining_old_masters():
+        before = await session.client.backups.report()
+        if before.destination.startswith("/"):
+            validation.check_password_is_outside(Path(before.destination), options.password_file, "--")
+        response = await session.client.backups.change_password(request)
+    if not response.ticket:
+        session.print_line("This restored cluster now has the password of its backups, which stay paused.")
+        return 0
+    session.warn("The masters change the password. Keep the old one until that is complete.")
+    await _wait_for_backup(session, response.ticket, before)
+    session.warn_all([printable(f"warning: {each}") for each in response.warnings])
+    if any(each.id == "backups/password" for each in (await session.client.backups.report()).problems):
+        return 1
+    session.print_line(
+        printable(f"The password of this cluster's backups in {response.destination} is changed.")
+    )
+    session.print_line(_KEYS_STAY)
+    return 0
 
 
 async def _disable(session: Session) -> int:
@@ -300,6 +337,20 @@ COMMANDS = (
                 ),
                 examples="orchestra backup now",
                 run=_now,
+            ),
+            Command(
+                name="backup password",
+                summary="Change the password of all the cluster's stored backups, and take one as `backup "
+                "now` does. The masters finish the change even after an interruption.",
+                usage="--password-file FILE [options]",
+                flags=(
+                    Flag("password-file", "A file with the new password. Keep a copy of it."),
+                    Flag("old-password-file", "A file with an earlier password that is replaced too."),
+                    Flag("series", "Also change this series, which no cluster writes any more.", type="list"),
+                    _TIMEOUT_FLAG,
+                ),
+                examples="orchestra backup password --password-file new-password",
+                run=_password,
             ),
             Command(
                 name="backup status",

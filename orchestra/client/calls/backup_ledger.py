@@ -42,6 +42,12 @@ class BackupLedgerCalls(RecoveryCalls):
         request = pb.EnableRequest(setting=setting)
         return await self._unary(lambda at: _ledger(at).Enable, request, write=True, timeout=_ENABLE_SECONDS)
 
+    async def change_password(self, request: pb.ChangePasswordRequest) -> pb.EnableResponse:
+        """Begins to change the password of all stored backups, and asks for a backup as `back_up` does."""
+        return await self._unary(
+            lambda at: _ledger(at).ChangePassword, request, write=True, timeout=_ENABLE_SECONDS
+        )
+
     async def disable(self) -> pb.DisableResponse:
         """Removes the setting, and leaves the stored backups."""
         request = pb.DisableRequest()

@@ -10,6 +10,7 @@ class SyncBackupLedgerCalls(Wrapper[BackupLedgerCalls]):
     """Controls scheduled backups, and restores from them. Every method may raise ApiError."""
 
     back_up = blocking(BackupLedgerCalls.back_up)
+    change_password = blocking(BackupLedgerCalls.change_password)
     disable = blocking(BackupLedgerCalls.disable)
     preview = blocking(BackupLedgerCalls.preview)
     choose = blocking(BackupLedgerCalls.choose)

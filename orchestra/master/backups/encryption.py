@@ -11,6 +11,7 @@ Both directions can work in place, so that a file with large images needs no roo
 The functions block, and raise OSError and StorageError.
 """
 
+import functools
 import hashlib
 import os
 from collections.abc import Iterable, Sequence
@@ -86,6 +87,23 @@ def file_key(file: Path, password: str = "", secret_keys: Sequence[bytes] = ()) 
     return None
 
 
+def has_password(file: Path) -> bool:
+    """Whether some password opens a file. Only the keys do if the master could not read its password."""
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        return is_encrypted(file) and bool(archive.read(_KEY_BY_PASSWORD))
+
+
+def replace_password(file: Path, key: bytes, password: str) -> None:
+    """Rewrites the end of a scratch file that `has_password`. `key` is its `file_key`. Its size stays."""
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        items = [(each.name, b"".join(archive.chunks(each.name)), each.problem) for each in archive.items()]
+        by_password = seal(_from_password(password, archive.read(_SALT)), key, _MAGIC)
+    os.truncate(file, _segment_starts(file).stop)
+    with closing(DataArchiveWriter(file)) as writer:
+        for name, content, problem in items:
+            writer.write(name, by_password if name == _KEY_BY_PASSWORD else content, problem)
+
+
 class Segments:
     """Decrypts any part of an encrypted file. `file` only needs to have that file's end."""
 
@@ -146,6 +164,7 @@ def _position(index: int, count: int) -> bytes:
     return b"segment %d of %d" % (index, count)
 
 
+@functools.lru_cache(64)
 def _from_password(password: str, salt: bytes) -> bytes:
     # This takes 32 MiB, which a Raspberry Pi can spare.
     return Scrypt(salt, KEY_BYTES, n=1 << 15, r=8, p=3).derive(password.encode())

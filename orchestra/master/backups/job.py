@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import pickle
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.client.credentials import Credentials
 from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location, Periods
+from orchestra.master.backups.settings import KEEP_DELETED_SECONDS, Location, PasswordChange, Periods
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb.ledger_v1_pb2 import Activity, BackUpRequest, Ledger
 
@@ -75,6 +75,22 @@ class ProbeJob:
     password: str = field(repr=False)
     # The cluster's series of backups, or "" before the first attempt.
     series: str
+    # The repositories may also have one of these.
+    old_passwords: Sequence[str] = field(default=(), repr=False)
+    # With the cluster's keys for Secrets, of which an open cluster has none, the outcome has `other_series`.
+    secret_keys: Sequence[bytes] | None = field(default=None, repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class OtherSeries:
+    """Another series in the destination, as its newest backup shows it."""
+
+    newest: Backup
+    # Whether one of the job's passwords opens it, and whether the cluster's keys do.
+    has_known_password: bool
+    has_own_keys: bool
+    # It ended before the cluster's own series began. The original of a drill goes on.
+    is_earlier: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +124,8 @@ class BackupJob:
     next_round: int = 0
     # Only compare the ledger with the destination. `file` does not exist then.
     is_survey: bool = False
+    # It comes before the backup.
+    password_change: PasswordChange | None = None
 
     @property
     def is_tried_out(self) -> bool:
@@ -135,6 +153,7 @@ class BackupOutcome:
     ledger: Ledger = field(default_factory=Ledger, compare=False)
     # False after a survey or a probe, and after a retry that has saved nothing.
     is_stored: bool = True
+    other_series: Sequence[OtherSeries] = ()
 
 
 async def run_in_child(

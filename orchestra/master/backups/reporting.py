@@ -14,7 +14,7 @@ from orchestra.master.backups import progress
 from orchestra.master.backups.coverage.choosing import undecided_problems
 from orchestra.master.backups.enabling import record
 from orchestra.master.backups.ledger import entries, listing
-from orchestra.master.backups.ledger.problems import find_problems
+from orchestra.master.backups.ledger.problems import find_problems, password_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.findings.finding import abbreviate_names
@@ -77,6 +77,8 @@ class BackupReporter:
         report.problems.extend(
             find_problems(ledger, activity, settings.schedule, now, with_sources=settings.volumes)
         )
+        if settings.password_change is not None:
+            report.problems.extend(password_problems(ledger))
         report.answered_ticket = ledger.answered_ticket
         if ledger.backups:
             report.last_time = ledger.backups[-1].taken

@@ -8,7 +8,7 @@ import asyncio
 import secrets
 import shutil
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -101,6 +101,8 @@ class ScheduledBackups:
         # Whether this attempt has begun to save sources, and how many such attempts failed in a row.
         self._has_paused_pods = False
         self._costly_failures = 0
+        # Is called once the old passwords open nothing.
+        self.on_password_changed: Callable[[], Awaitable[None]] | None = None
 
     async def run(self, recorder: Recorder, items: BackupsService | None = None) -> None:
         """Takes backups until it is cancelled at the end of the term. `items` supplies the images."""
@@ -154,6 +156,9 @@ class ScheduledBackups:
                 before, taken=taken, size=outcome.backup.size, keyring_version=self._keys.keyring.version
             )
         ledger = outcome.ledger
+        if job.password_change and not ledger.password_failure and self.on_password_changed:
+            await self.on_password_changed()
+            self._settings = replace(self._settings, password_change=None)
         ledger.synced = after.taken
         ledger.answered_ticket = ticket
         ledger.failure = ""
@@ -330,6 +335,7 @@ class ScheduledBackups:
             keep_deleted_seconds=settings.keep_deleted_seconds,
             keep_periods=settings.keep_periods,
             master=self._member.name,
+            password_change=settings.password_change,
         )
 
     def _now(self) -> int:

@@ -56,6 +56,14 @@ def looks_like_address(path: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
+class PasswordChange:
+    """An unfinished change of the password, as in `BackupSetting`."""
+
+    old_passwords: tuple[str, ...] = field(repr=False)
+    other_series: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class BackupSettings:
     """The schedule, the location and the retention of backups."""
 
@@ -74,6 +82,7 @@ class BackupSettings:
     # A stored setting always has this, in place of `password_file`.
     password: str = field(default="", repr=False)
     keep_periods: Periods = field(default_factory=Periods)
+    password_change: PasswordChange | None = None
 
     @property
     def has_password(self) -> bool:

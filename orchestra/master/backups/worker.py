@@ -44,6 +44,12 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
     place = survey.locate(job, ledger)
     async with open_destination(job.location, create=True) as destination:
         stored = await survey.catch_up(job, ledger, destination, place)
+        ledger.password_failure = ""
+        if job.password_change is not None:
+            from orchestra.master.backups.enabling.passwords import change_password
+
+            failure = await change_password(job, destination, lambda step: on_activity(Activity(step=step)))
+            ledger.password_failure = entries.shortened(failure)
         if job.is_survey:
             return BackupOutcome(job.backup, ledger=ledger, is_stored=False)
         restic = None
@@ -211,8 +217,7 @@ def _left_out(contents: Contents, job: BackupJob) -> str:
 async def _run_probe(job: ProbeJob) -> BackupOutcome:
     from orchestra.master.backups.enabling.probe import probe
 
-    await probe(job)
-    return BackupOutcome(plan.Backup(0, job.series), is_stored=False)
+    return BackupOutcome(plan.Backup(0, job.series), is_stored=False, other_series=await probe(job))
 
 
 def _exit_with_master() -> None:

@@ -208,6 +208,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "BackUp": _admin_rule("create", "snapshots"),
         # A caller who chooses the destination and the password gets the cluster's keys.
         "Enable": _admin_rule("update", "backupsettings"),
+        "ChangePassword": _admin_rule("update", "backupsettings"),
         "Disable": _admin_rule("delete", "backupsettings"),
         "CheckMaster": _admin_rule("get", "backupsettings"),
         "GetPreview": _admin_rule("get", "backupsettings"),

@@ -1,14 +1,17 @@
 """Tries out a destination and a password, in the child process."""
 
 import secrets
+import tempfile
+from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.keys import Password
 from orchestra.master.backups.destinations import BackupDestination, open_destination
-from orchestra.master.backups.job import ProbeJob, Traffic
+from orchestra.master.backups.enabling.passwords import StoredPasswords
+from orchestra.master.backups.job import OtherSeries, ProbeJob, Traffic
 from orchestra.master.backups.restic import layout
-from orchestra.master.backups.restic.repository import Repository, WrongPassword
+from orchestra.master.backups.restic.repository import Repository
 from orchestra.master.backups.s3.line import BRIEF_PATIENCE_SECONDS
 from orchestra.master.backups.settings import BucketAddress
 
@@ -16,7 +19,7 @@ from orchestra.master.backups.settings import BucketAddress
 _REPOSITORIES_MAX: Final = 4
 
 
-async def probe(job: ProbeJob) -> None:
+async def probe(job: ProbeJob) -> list[OtherSeries]:
     """Lists, writes, reads and deletes, and opens the cluster's repositories. Raises: OrchestraError."""
     if isinstance(job.location, BucketAddress):
         job.location.line.patience_seconds = BRIEF_PATIENCE_SECONDS
@@ -32,6 +35,12 @@ async def probe(job: ProbeJob) -> None:
             raise OrchestraError(f"{job.location} does not return what was written to it")
         if job.series:
             await _check_password(job, destination)
+        if job.secret_keys is None:
+            return []
+        with tempfile.TemporaryDirectory() as folder:
+            passwords = job.password, *job.old_passwords
+            stored = StoredPasswords(destination, passwords, job.secret_keys, Path(folder, "outline"))
+            return await stored.other_series(job.series)
 
 
 async def _check_password(job: ProbeJob, destination: BackupDestination) -> None:
@@ -40,15 +49,12 @@ async def _check_password(job: ProbeJob, destination: BackupDestination) -> None
     for namespace in (await destination.folders(volumes))[:_REPOSITORIES_MAX]:
         folder = f"{volumes}/{namespace}"
         paths += (f"{folder}/{claim}" for claim in await destination.folders(folder))
-    password = Password(job.password)
+    passwords = [Password(each) for each in (job.password, *job.old_passwords)]
     for path in paths[:_REPOSITORIES_MAX]:
-        repository = Repository(destination, path, password, Traffic())
-        if not await repository.exists():
-            continue
-        try:
-            await repository.master_key()
-        except WrongPassword:
+        repository = Repository(destination, path, passwords[0], Traffic())
+        key_files = (await repository.key_files()).values()
+        if await repository.exists() and not any(each.open(key_files) for each in passwords):
             raise OrchestraError(
-                f"this cluster's backups in {job.location} have another password. Use that one, choose "
-                f"another destination, or run `restic key passwd` on each repository, such as {path}"
-            ) from None
+                f"this cluster's backups in {job.location} have another password ({path}). Use that one, and "
+                "change it with `orchestra backup password`, or choose another destination"
+            )

@@ -1,5 +1,6 @@
 """The setting's record in the store. It is no API object, so no role but cluster-admin reaches it."""
 
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -12,6 +13,7 @@ from orchestra.master.backups.settings import (
     KEEP_PERIODS,
     BackupSettings,
     Location,
+    PasswordChange,
     Periods,
     looks_like_address,
 )
@@ -39,6 +41,7 @@ def settings_of(setting: BackupSetting) -> BackupSettings:
         # A setting that 0.7.0 has stored does not tell the default from a choice of the same number.
         periods = KEEP_PERIODS
     validation.check_retention(setting.keep, periods, setting.keep_deleted_seconds, "--")
+    change = PasswordChange(tuple(setting.old_passwords), tuple(setting.changed_series))
     return BackupSettings(
         validation.parse_backup_schedule(setting.schedule, setting.time_zone, "--"),
         _location_of(setting),
@@ -47,6 +50,7 @@ def settings_of(setting: BackupSetting) -> BackupSettings:
         setting.volumes,
         keep_deleted_seconds=setting.keep_deleted_seconds,
         password=password,
+        password_change=change if change.old_passwords else None,
         keep_periods=periods,
     )
 
@@ -64,6 +68,17 @@ def _location_of(setting: BackupSetting) -> Location:
     if not (setting.s3_access_key and setting.s3_secret_key and "".join(keys).isprintable()):
         raise UsageError("s3:// needs an access key and a secret key, each on one line")
     return replace(location, credentials=S3Credentials(*keys), authorities=setting.s3_authorities)
+
+
+def with_password(setting: BackupSetting, password: str, old_passwords: Iterable[str]) -> BackupSetting:
+    """Returns a copy, whose next backup replaces the old passwords in the destination."""
+    changed = BackupSetting()
+    changed.CopyFrom(setting)
+    changed.password = password
+    changed.old_passwords[:] = sorted(set(old_passwords) - {"", password})
+    if not changed.old_passwords:
+        changed.ClearField("changed_series")
+    return changed
 
 
 def newest_key_number(keys: MasterKeys) -> int:

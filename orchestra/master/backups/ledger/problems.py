@@ -49,6 +49,14 @@ def restore_command(source: Source) -> str:
     return missing_data.restore_command(source.namespace, name)
 
 
+def password_problems(ledger: Ledger) -> Iterator[Problem]:
+    """Yields why an unfinished change of the password is stuck, if it is."""
+    if why := ledger.failure or ledger.password_failure:
+        text = f"The change of the backups' password is unfinished: {why}."
+        remedy = f"Keep both passwords. {_RUN_AGAIN}"
+        yield Problem(id="backups/password", text=text, remedy=remedy)
+
+
 def time_text(time: int) -> str:
     """Formats a time as --at takes it."""
     return f"{datetime.fromtimestamp(time, UTC):%Y-%m-%dT%H:%M:%SZ}"

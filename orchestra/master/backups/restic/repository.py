@@ -26,7 +26,7 @@ from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.master.backups.destinations import BackupDestination, write_verified
 from orchestra.master.backups.job import Traffic
 from orchestra.master.backups.restic.gateway import UNFINISHED, Access, Gateway
-from orchestra.master.backups.restic.layout import DUMP_FILE, SnapshotReference
+from orchestra.master.backups.restic.layout import DUMP_FILE, SnapshotReference, volumes_folder
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
@@ -81,10 +81,7 @@ class Repository:
             (f"keys/{file_name(key_file)}", key_file),
             ("config", new_config(self._master_key)),
         ):
-            await self.write_verified(name, content)
-
-    async def write_verified(self, name: str, content: bytes) -> None:
-        await write_verified(self.destination, f"{self.path}/{name}", content)
+            await write_verified(self.destination, f"{self.path}/{name}", content)
 
     async def key_files(self) -> dict[str, bytes]:
         """Returns the stored key files, by their paths in the destination."""
@@ -269,6 +266,16 @@ class Repository:
 def _is_interruption(error: ApiError) -> bool:
     """Whether a node's command has ended with its connection, or what was left of it blocks the next."""
     return isinstance(error, Unavailable) or bool(_INTERRUPTED.search(error.message))
+
+
+async def volume_repositories(destination: BackupDestination, series: str) -> dict[str, str]:
+    """Returns the paths of a series' repositories by NAMESPACE/CLAIM, also for claims that are gone."""
+    folder = volumes_folder(series)
+    return {
+        f"{namespace}/{claim}": f"{folder}/{namespace}/{claim}"
+        for namespace in await destination.folders(folder)
+        for claim in await destination.folders(f"{folder}/{namespace}")
+    }
 
 
 def take_request(received: bytearray) -> RestRequest | None:

@@ -19,7 +19,7 @@ from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
 from orchestra.master.backups.ledger import entries
 from orchestra.master.backups.restic import layout, scrubbing
 from orchestra.master.backups.restic.browsing import read_newest_keys
-from orchestra.master.backups.restic.repository import OnProgress, Repository
+from orchestra.master.backups.restic.repository import OnProgress, Repository, volume_repositories
 from orchestra.master.backups.restic.sources import save_source
 from orchestra.master.backups.survey import SHORT_ID_CHARS
 from orchestra.objects.kinds import NODE
@@ -162,15 +162,6 @@ class ResticBackup:
                 if any(copy.snapshot for copy in source.copies):
                     await self._check(repository, source)
 
-    async def _stored_paths(self) -> dict[str, str]:
-        """Returns the repositories by NAMESPACE/CLAIM, also those of claims that no longer exist."""
-        folder = layout.volumes_folder(self._job.backup.series)
-        return {
-            f"{namespace}/{claim}": f"{folder}/{namespace}/{claim}"
-            for namespace in await self._destination.folders(folder)
-            for claim in await self._destination.folders(f"{folder}/{namespace}")
-        }
-
     async def delete_abandoned(self) -> None:
         """Deletes the repositories whose first upload has not ended, and will not be continued."""
         # One that has lost its snapshots looks the same, and `restic recover` may still save its data.
@@ -181,7 +172,7 @@ class ResticBackup:
             for source in self._ledger.sources
             if source.copies or (self._settings.volumes and not source.gone_since)
         }
-        for path in (await self._stored_paths()).values():
+        for path in (await volume_repositories(self._destination, self._job.backup.series)).values():
             if path not in needed and not await self._destination.sizes_below(f"{path}/snapshots"):
                 repository = self._repository(path)
                 if await repository.exists():
@@ -195,7 +186,7 @@ class ResticBackup:
         problems = []
         # Pruning would discard what an interrupted attempt has uploaded.
         unfinished = {self._path_of(source) for source in self._ledger.sources if source.error}
-        for name, path in (await self._stored_paths()).items():
+        for name, path in (await volume_repositories(self._destination, self._job.backup.series)).items():
             if path in unfinished:
                 continue
             try:
