@@ -256,7 +256,9 @@ async def restore_data(
             async with open_repository(backup, data.reference.repository) as repository:
                 repository.traffic = restore.progress.traffic
                 target = VolumeInput(volume=volume, snapshot=snapshot)
-                await repository.restore_on_node(restore.client, target, data.reference)
+                result = await repository.restore_on_node(restore.client, target, data.reference)
+            if result.unreadable:
+                restore.reporter.warn(f"Warning: claim {claim.namespace}/{claim.name}: {result.unreadable}")
         restore.progress.begin(f"putting {describe(saved)} in place")
 
     previous = await fill(claim, node, send, is_new=is_new, next_state=next_state)

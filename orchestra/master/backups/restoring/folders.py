@@ -130,6 +130,8 @@ class FolderRestore:
                 result = await self._send(saved, data, plan.target)
         except TimeoutError:
             raise OrchestraError("its restore took longer than --timeout, and was stopped") from None
+        if result.unreadable:
+            restore.reporter.warn(f"Warning: {self._title(saved)}: {result.unreadable}")
         place = f"{result.host_folder.path} on node {result.host_folder.nodes[0]}"
         kept = f"; its previous data is {result.set_aside}" if result.set_aside else ""
         restore.reporter.print_line(f"{self._title(saved)} is restored at {place}{kept}")
