@@ -1,12 +1,16 @@
-"""A scheduled backup with volumes that version 0.5.0 has taken is restored by this one, in another cluster."""
+"""A release's scheduled backup with a volume and an image is restored by this version, in another cluster."""
 
 import os
 from pathlib import Path
 
+import pytest
+
 from tests.integration.backups.restic_clusters import site_of
+from tests.integration.backups.test_contents import pieces
 from tests.integration.backups.test_scheduled import RARELY
 from tests.released.site import Site
-from tests.released.versions import old_code
+from tests.released.versions import VERSIONS, is_at_least, old_code
+from tests.variants import exhaustive_except
 from tests.waiting import until
 
 CLAIM = """
@@ -20,8 +24,20 @@ MASTER = ("master", "--data-dir", "m1", "--listen", ADDRESS)
 AGENT = ("agent", "--name", "n1", "--data-dir", "n1", "--master", ADDRESS, "--network", "host")
 
 
-async def test_volumes_that_were_appended_to_a_backup_still_restore(tmp_path: Path) -> None:
-    old = old_code("0.5.0")
+@pytest.mark.parametrize("version", exhaustive_except(["0.5.0"], VERSIONS[VERSIONS.index("0.5.0") :]))
+async def test_the_volumes_and_images_of_a_scheduled_backup_restore(version: str, tmp_path: Path) -> None:
+    old = old_code(version)
+    (tmp_path / "password").write_text("correct horse battery staple")
+    # Without a password, which came with 0.6.0, the file has a full copy of the volume.
+    has_password = is_at_least(version, "0.6.0")
+    flags = ["--backup-to=backups", "--backup-volumes", "--backup-images", RARELY]
+    backup = f"{tmp_path}/backups"
+    if has_password:
+        flags.append("--backup-password-file=password")
+        backup += f" --password-file={tmp_path}/password"
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/main.py").write_text("print('hello')")
+    (tmp_path / "shop/model").write_bytes(os.urandom(3 << 20))
     content = os.urandom(3 << 20)
     (tmp_path / "claim.yaml").write_text(CLAIM)
     async with Site(tmp_path) as site:
@@ -35,9 +51,12 @@ async def test_volumes_that_were_appended_to_a_backup_still_restore(tmp_path: Pa
             lambda: site.printed("get", "pv", "-o", "yaml", "-s", ADDRESS, code=old),
             lambda printed: "orchestra.dev/provided" in printed,
         )
+        await site.until_done("push", "-q", "shop", "shop:1", "-s", ADDRESS, code=old)
         await site.stop("m1")
-        await site.start("m1", *MASTER, "--backup-to=backups", "--backup-volumes", RARELY, code=old)
+        await site.start("m1", *MASTER, *flags, code=old)
         await until(lambda: list(tmp_path.glob("backups/*.snapshot")))
     async with site_of() as cluster:
-        await cluster.type(f"snapshot restore-volumes {tmp_path}/backups data --to-namespace restored")
+        await cluster.type(f"snapshot restore-volumes {backup} data --to-namespace restored")
         assert (await cluster.data("restored", "data")).joinpath("rows").read_bytes() == content
+        await cluster.type(f"snapshot restore {backup} --data-dir {tmp_path}/new")
+    assert pieces(tmp_path / "new") == pieces(tmp_path / "m1") != {}

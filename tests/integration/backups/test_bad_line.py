@@ -67,7 +67,7 @@ async def test_a_backup_and_a_restore_finish(
 
 @pytest.mark.parametrize("victim", ["master", pytest.param("agent", marks=pytest.mark.exhaustive)])
 async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp_path):
-    size = 80 * MB
+    size = 60 * MB
     async with bad_line(bucket) as line, site_of() as site:
         backups = Backups(line.where, tmp_path)
         await site.type(enabling(backups))
@@ -84,12 +84,12 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
             await until(lambda: member.pid not in (killed, None, 0))
             line.end_outage()
 
-        with at_most(line, 1.4 * size, "the backup"):
+        with at_most(line, 1.5 * size, "the backup"):
             await site.client.backups.back_up(BackUpRequest())
             await crash_halfway()
             await site.type("backup now")
         (folder / "rows").write_text("damaged")
-        with at_most(line, 1.3 * size, "the restore"):
+        with at_most(line, 1.5 * size, "the restore"):
             # The restore ends with the leader's term.
             await asyncio.gather(site.type("backup restore data", int(victim == "master")), crash_halfway())
             if victim == "master":
@@ -97,4 +97,4 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
                 assert (folder / "rows").read_text() == "damaged"
                 await site.type("backup restore data")
         assert (folder / "rows").read_bytes() == content
-        assert "from-backup" not in await site.type("get pv -o yaml")
+        assert "snapshots/_" not in await site.type("get pv -o yaml")

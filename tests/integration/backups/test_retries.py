@@ -75,7 +75,7 @@ async def test_nothing_that_has_arrived_is_sent_again(line):
         assert line.transferred - before < 9 * MIB
 
 
-@pytest.mark.parametrize("fault", ["deaf", "stall"])
+@pytest.mark.parametrize("fault", exhaustive_except(["deaf"], ["deaf", "stall"]))
 async def test_a_stalled_transfer_is_broken_off(line, fault):
     line.where.location.line.stall_seconds = 0.2
     line.where.location.line.is_proven = True
