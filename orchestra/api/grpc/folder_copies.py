@@ -144,6 +144,7 @@ async def save(
         title=folder.title,
         is_volume=folder.is_volume,
         is_read_only=folder.is_read_only,
+        is_per_node=folder.is_per_node,
         parents=answer.host_folder.parents,
         was_empty=answer.is_empty,
         origins=answer.host_folder.origins,

@@ -5,7 +5,7 @@ a node reads a folder only for a namespace whose pods have mounted it there.
 """
 
 import posixpath
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
@@ -50,6 +50,8 @@ __all__ = [
 UNKNOWN_NODE: Final = "no pod mounts it, so its node is unknown"
 OF_SYSTEM: Final = "it belongs to the system"
 _SKIPPED: Final = f"{backups.SKIP_PATHS} names it"
+# Their pods have no identity, so one that starts on another node begins with what it finds there.
+_INTERCHANGEABLE_OWNERS: Final = ("DaemonSet", "Deployment", "ReplicaSet", "CronJob", "Job")
 
 
 class _Place(NamedTuple):
@@ -72,6 +74,8 @@ class _Mount(NamedTuple):
     applications: frozenset[str]
     use: Use
     is_of_driver: bool = False
+    # The kind of its pod's controller.
+    owner_kind: str = ""
 
     @property
     def settings(self) -> Mapping[str, str]:
@@ -116,9 +120,11 @@ def folder_sources(
     # The parts of saved folders that are left out.
     skipped: dict[_Place, DataSource] = {}
     names: set[SavedVolume] = set()
+    by_place = _mounts_by_place(users, config_maps, nodes)
+    per_node = _per_node_places(by_place)
     # A folder sorts before those inside it.
-    for place, mounts in sorted(_mounts_by_place(users, config_maps, nodes).items()):
-        source = _source(place, mounts, choices.get(place.namespace, {}))
+    for place, mounts in sorted(by_place.items()):
+        source = _source(place, mounts, choices.get(place.namespace, {}), is_per_node=place in per_node)
         if source.saved in names:
             # Only some of a project's services have moved, so there are two folders with this title.
             entry = backups.folder_entry(place.namespace, place.path, f"{source.node} {place.path}")
@@ -146,6 +152,17 @@ def title_in_project(pod: core.Pod, path: str, config_maps: Iterable[core.Config
     wanted = (pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL, ""), path)
     known = (each for config_map in config_maps for each in project_paths(config_map))
     return next((each.source for each in known if (each.namespace, each.project, each.path) == wanted), path)
+
+
+def _per_node_places(by_place: Mapping[_Place, Sequence[_Mount]]) -> set[_Place]:
+    """Returns the folders that the same interchangeable pods have on several nodes."""
+    uses = {
+        place: (place.namespace, place.path, frozenset(each.applications for each in mounts))
+        for place, mounts in by_place.items()
+        if all(each.owner_kind in _INTERCHANGEABLE_OWNERS and not each.project for each in mounts)
+    }
+    counts = Counter(uses.values())
+    return {place for place, use in uses.items() if counts[use] > 1}
 
 
 def _merge(inner: DataSource, outer: DataSource) -> bool:
@@ -214,6 +231,7 @@ def _mounts_of(
         if each.volumeSource.HasField("hostPath")
     }
     is_of_driver = is_driver(pod.spec)
+    owner_kind = next((each.kind for each in pod.metadata.ownerReferences if each.controller), "")
     for name, path in paths.items():
         uses = mounts_of_volume(pod.spec, name)
         if not path or not uses:
@@ -226,7 +244,8 @@ def _mounts_of(
         is_writable = not all(each.readOnly for each in uses)
         applications = backup_choices.applications_of(pod)
         if mount := _mount(known, targets, settings_of(pod.metadata), is_writable, applications, user.use):
-            yield _Place(namespace, known.nodes, path), mount._replace(is_of_driver=is_of_driver)
+            place = _Place(namespace, known.nodes, path)
+            yield place, mount._replace(is_of_driver=is_of_driver, owner_kind=owner_kind)
 
 
 def _mount(
@@ -257,7 +276,9 @@ def _why_left_out(path: str, mounts: Sequence[_Mount]) -> str:
     return OF_SYSTEM if is_of_system and not any(each.asks_for(path) for each in willing) else ""
 
 
-def _source(place: _Place, all_mounts: Sequence[_Mount], choices: Choices) -> DataSource:
+def _source(
+    place: _Place, all_mounts: Sequence[_Mount], choices: Choices, *, is_per_node: bool
+) -> DataSource:
     # The settings of a pod that only reads do not overrule those of the writers.
     mounts = [each for each in all_mounts if each.is_writable] or all_mounts
     project, title = max((each.project, each.title) for each in mounts)
@@ -276,6 +297,7 @@ def _source(place: _Place, all_mounts: Sequence[_Mount], choices: Choices) -> Da
         max_pause=next(filter(None, (each.settings.get(MAX_PAUSE) for each in mounts)), ""),
         is_optional=use == "removed" or (use == "stopped" and is_default),
         is_of_removed_project=use == "removed",
+        is_per_node=is_per_node,
     )
     writers = [each.applications for each in mounts]
     by_settings = _why_left_out(place.path, mounts)

@@ -104,7 +104,6 @@ async def test_all_that_applications_write_is_saved_and_shared_storage_is_restor
         assert [each.read_text() for each in nas.glob(".before-restore-*/note")] == ["newer"]
         assert (home / "credentials").exists()
         assert before.isdisjoint(await settled())
-        await site.type("backup now")
         await site.type(f"snapshot restore {restore.split(None, 2)[2]} --data-dir {tmp_path}/new")
         assert "caller-objects: 77" in (tmp_path / "new/flags-of-m1.yaml").read_text()
         await site.type(f"delete deployments --all -n {name}")

@@ -157,7 +157,11 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents
     for volume in pod.spec.volumes:
         path = host_path_of(volume.volumeSource.hostPath)
         for each in sources:
-            if path and each.folder and each.folder.path and is_within(path, each.folder.path):
+            if each.folder and each.folder.nfs_server:
+                nfs = volume.volumeSource.nfs
+                if (nfs.server, nfs.path) == (each.folder.nfs_server, each.folder.path):
+                    contents.sources[name_of(each.saved)] |= _mounts(pod, volume.name, "")
+            elif path and each.folder and each.folder.path and is_within(path, each.folder.path):
                 below = path.removeprefix(each.folder.path)
                 contents.sources[name_of(each.saved)] |= {
                     Mount(each.title),
@@ -212,7 +216,9 @@ def merged(all_subjects: Iterable[Subjects]) -> Subjects:
 def matching(subjects: Subjects, text: str, namespace: str) -> Subjects:
     """Returns the subjects that a name can mean. It may be KIND/NAME, and `namespace` may be ""."""
     text = text.rstrip("/") or text
-    kind, _, name = ("", "", text) if text.startswith((".", "/", "~")) else text.rpartition("/")
+    kind, _, name = (
+        ("", "", text) if text.startswith((".", "/", "~")) or ":/" in text else text.rpartition("/")
+    )
     if kind.startswith(f"{VOLUME}/"):
         kind, _, name = text.partition("/")
     kind = _SHORT_KINDS.get(kind, kind)

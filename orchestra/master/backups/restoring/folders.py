@@ -63,6 +63,9 @@ class FolderRestore:
         self._data[saved] = data
         if data.folder is None:
             return
+        has_node = any(each.metadata.name in data.folder.nodes for each in self.relocation.nodes)
+        if not has_node and self._skips_per_node(saved, data.folder):
+            return
         current = self.relocation.live_folder(saved, data.folder)
         if current is None and self._only_in_use:
             self._restore.reporter.print_line(
@@ -74,6 +77,16 @@ class FolderRestore:
         self._plans[saved] = folder_plan.plan_folder(
             data.folder, current, namespace, self.relocation.nodes, node
         )
+
+    def _skips_per_node(self, saved: SavedVolume, folder: HostFolder) -> bool:
+        """Whether to skip a folder that its workload has on each node. If so, it tells the user."""
+        if not folder.is_per_node or saved in self.sources.named_alone:
+            return False
+        self._restore.reporter.print_line(
+            f"{self._title(saved)} of node {folder.nodes[0]} is not restored, because its pods have "
+            f"a separate one on each node. To get it, name {saved.claim}"
+        )
+        return True
 
     async def restore(self, *, overwrite: bool, allows_missing: bool = False) -> None:
         """Restores the folders whose data is lost, or with `overwrite` all."""
@@ -98,7 +111,7 @@ class FolderRestore:
         if is_remote:
             self.sources.keep_shared(saved, self._title(saved))
         elif other := self.relocation.other_writer(target):
-            self.sources.keep_shared(saved, self._title(saved), f"namespace {other} writes to")
+            self.sources.keep_shared(saved, self._title(saved), f"namespace {other} uses")
         return saved in self.sources.kept_shared
 
     async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
@@ -113,6 +126,8 @@ class FolderRestore:
                 self._note_restored(saved)
                 return
             if not (found.has_data or found.is_empty or found.is_missing or data.problem):
+                if data.folder and self._skips_per_node(saved, data.folder):
+                    return
                 raise OrchestraError(self.sources.refusal_to_overwrite(saved))
         if plan is None or data.problem:
             lack = f"the backup lacks it: {data.problem}. {await self.sources.advice(saved)}"

@@ -136,6 +136,24 @@ def test_a_stopped_workloads_folder_is_saved_where_its_pod_has_had_it():
     assert (found.left_out, found.node, found.folder.is_optional) == ("", "n2", True)
 
 
+@pytest.mark.parametrize(
+    ("kind", "nodes", "is_per_node"),
+    [
+        ("DaemonSet", "ab", True),
+        ("ReplicaSet", "ab", True),
+        ("DaemonSet", "a", False),
+        ("StatefulSet", "ab", False),
+    ],
+)
+def test_only_interchangeable_pods_on_several_nodes_have_a_folder_per_node(kind, nodes, is_per_node):
+    pods = [core.Pod(metadata={"name": f"web-{each}"}, spec={"nodeName": each}) for each in nodes]
+    for pod in pods:
+        pod.metadata.ownerReferences.add(kind=kind, name="web", controller=True)
+        pod.spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/web"
+        pod.spec.containers.add().volumeMounts.add(name="data", mountPath="/data")
+    assert [each.folder.is_per_node for each in sources_of(pods)] == [is_per_node] * len(nodes)
+
+
 def test_both_folders_of_a_partly_moved_project_are_saved():
     text = service("volumes: [./data:/d]")
     found = sources_of([*project(text, directory="/srv/old"), *project(text, directory="/srv/new")])
