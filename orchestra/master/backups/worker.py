@@ -1,24 +1,15 @@
 """The child process that finishes a scheduled backup, whose file has the store so far."""
 
-import asyncio
-import contextlib
 import copy
-import os
-import pickle
-import sys
-import threading
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.master.backups import plan, survey
 from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
-from orchestra.master.backups.job import BackupJob, BackupOutcome, ProbeJob, Traffic
+from orchestra.master.backups.job import BackupJob, BackupOutcome, ProbeJob, Traffic, send, serve
 from orchestra.master.backups.ledger import entries, retention
 from orchestra.master.backups.s3.line import Line
 from orchestra.master.backups.settings import BucketAddress
@@ -220,33 +211,9 @@ async def _run_probe(job: ProbeJob) -> BackupOutcome:
     return BackupOutcome(plan.Backup(0, job.series), is_stored=False, other_series=await probe(job))
 
 
-def _exit_with_master() -> None:
-    """Exits the process when stdin closes, which means that the master has died or cancelled the job."""
-    os.read(0, 1)
-    os._exit(1)
-
-
-def _send(message: Activity | BackupOutcome | str) -> None:
-    encoded = pickle.dumps(message)
-    sys.stdout.buffer.write(len(encoded).to_bytes(4) + encoded)
-    sys.stdout.buffer.flush()
-
-
-def main() -> None:
-    """Runs the job of `job.run_in_child`."""
-    job = pickle.load(sys.stdin.buffer)
-    reuse_buffers(PACK_BYTES_MAX)
-    threading.Thread(target=_exit_with_master, daemon=True).start()
-    # When memory runs out, the kernel should kill this process first. Some containers forbid the setting.
-    with contextlib.suppress(OSError):
-        Path("/proc/self/oom_score_adj").write_text("1000")
-    answer: BackupOutcome | str
-    try:
-        answer = asyncio.run(_run_probe(job) if isinstance(job, ProbeJob) else run_job(job, _send))
-    except OrchestraError as error:
-        answer = str(error)
-    _send(answer)
+async def _run(job: BackupJob | ProbeJob) -> None:
+    send(await (_run_probe(job) if isinstance(job, ProbeJob) else run_job(job, send)))
 
 
 if __name__ == "__main__":
-    main()
+    serve(_run)

@@ -18,8 +18,7 @@ from orchestra.client.credentials import Credentials
 from orchestra.master.backups import progress
 from orchestra.master.backups.credentials import load_password
 from orchestra.master.backups.enabling import record
-from orchestra.master.backups.job import MasterAccess
-from orchestra.master.backups.recovery.children import messages_of
+from orchestra.master.backups.job import MasterAccess, messages_of
 from orchestra.master.backups.recovery.job import RecoveryJob, Verb
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.pb import recovery_v1_pb2 as pb
@@ -168,7 +167,11 @@ class RecoveryRunner:
             for folder in set(self._scratch.glob("*")) - self._folders:
                 await in_thread(shutil.rmtree, folder, True)
             job.scratch.mkdir(mode=0o700, parents=True)
-            async with aclosing(messages_of(f"{__package__}.worker", job, is_graceful=True)) as messages:
+            async with aclosing(
+                messages_of(
+                    f"{__package__}.worker", job, "the process that reads the backups", is_graceful=True
+                )
+            ) as messages:
                 async for message in messages:
                     yield message
         except (OrchestraError, OSError) as error:

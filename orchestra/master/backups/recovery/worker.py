@@ -1,15 +1,15 @@
 """The child process of a listing or a restore. It sends Lines, Steps and then its result."""
 
 import asyncio
-import tempfile
+import os
 from contextlib import AsyncExitStack
 
 from orchestra.aio.waiting import first_of
 from orchestra.client import Client
 from orchestra.master.backups.destinations import open_destination
+from orchestra.master.backups.job import send, serve
 from orchestra.master.backups.recovery import listing, restores, single_files
 from orchestra.master.backups.recovery.catalog import Catalog
-from orchestra.master.backups.recovery.children import send, serve
 from orchestra.master.backups.recovery.job import RecoveryJob
 from orchestra.master.backups.restoring.request import Progress, Restore, RestoreRequest
 from orchestra.master.backups.s3.line import BRIEF_PATIENCE_SECONDS, RECOVERED
@@ -62,7 +62,7 @@ async def _run(job: RecoveryJob, restore: Restore) -> None:
 
 
 async def run_job(job: RecoveryJob) -> None:
-    tempfile.tempdir = str(job.scratch)
+    os.environ["TMPDIR"] = str(job.scratch)
     asked = job.request
     flags = {
         "series": asked.selection.series,
