@@ -14,6 +14,7 @@ from orchestra.hosts.fleet.kept_projects import DataObject, read_data_objects
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restoring import RESTORE_FOLDER
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME
+from orchestra.objects.volumes import is_marked_for_erasure
 from orchestra.objects.volumes.folder_records import RECORDS, read_records
 
 _FOLDER_PREFIX: Final = "kept-cluster-"
@@ -51,7 +52,7 @@ async def read_remains(cluster: SshClusterClient, warn: Callable[[str], None]) -
         # `read_data_objects` has warned. A host that has volumes still keeps the store.
         return Remains(data_objects)
     has_folders = any(record.file_count for each in named for record in read_records(each))
-    return Remains(data_objects, has_data=bool(volumes) or has_folders)
+    return Remains(data_objects, has_data=has_folders or not all(map(is_marked_for_erasure, volumes)))
 
 
 async def keep_store(remote: RemoteHost, data_dir: str, key_file: str, volumes_folder: str) -> str:
