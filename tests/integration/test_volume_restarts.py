@@ -1,11 +1,13 @@
 """A volume's data through a reboot without a master, a reset of its agent, and the loss of the store."""
 
+import json
 import shutil
 from pathlib import Path
 
 from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.volumes.matching import CONFIRMING_PATCH, UNCONFIRMED
 from orchestra_agent.daemon.reset import reset
 from tests.conformance.claims import claim, user
 from tests.conformance.place import Place
@@ -21,12 +23,16 @@ async def _has(folder: Path, pattern: str, content: bytes) -> Path:
     return (await until(find))[0]
 
 
-async def _start_writer(cluster: LocalCluster) -> None:
+async def _start_writer(cluster: LocalCluster, *, has_kept_volume: bool = False) -> None:
     writer = user("writer", "echo start >> starts; echo written; exec sleep infinity")
     writer["spec"]["restartPolicy"] = "Always"
     async with patient_client(cluster.server) as client:
         await wait_for_nodes(client, cluster, print)
         place = Place(client, cluster, "default")
+        if has_kept_volume:
+            (kept,) = await until(lambda: place.all(PERSISTENT_VOLUME))
+            assert kept.spec.claimRef.uid == UNCONFIRMED
+            await client.patch(PERSISTENT_VOLUME, "", kept.metadata.name, json.loads(CONFIRMING_PATCH))
         await place.create(claim(), writer)
         await place.log_until("writer", "written")
         assert len(await place.all(PERSISTENT_VOLUME)) == 1
@@ -56,7 +62,7 @@ async def test_data_outlives_its_agent_and_its_cluster() -> None:
         fresh.mkdir()
         moved = node.rename(fresh / "n1")
         async with LocalCluster(1, data_dir=fresh, port=free_port(), master_flags=flags) as other:
-            await _start_writer(other)
-        assert (moved / starts.relative_to(node)).read_text().startswith("start\nstart\n")
+            await _start_writer(other, has_kept_volume=True)
+        assert (moved / starts.relative_to(node)).read_text() == "start\n" * 3
     finally:
         shutil.rmtree(cluster.data_dir)

@@ -1,7 +1,7 @@
 """Implements `orchestra agent --reset`: removes everything that an agent has left on a machine.
 
 That is its containers and spawner, network devices, mounts, cgroups and files. The data of persistent volumes
-is kept.
+is kept, with the records of whose it is.
 """
 
 import asyncio
@@ -35,7 +35,7 @@ from orchestra_agent.runtime.launcher import SpawnerFiles
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags, syscalls
 from orchestra_agent.volumes import node_logs
 from orchestra_agent.volumes.directory import remove_orphaned_directories
-from orchestra_agent.volumes.persistent_volumes.known_volumes import saved_volumes
+from orchestra_agent.volumes.persistent_volumes import known_volumes
 
 # What agents create in their data directory. Other files are kept.
 _FOLDERS: Final = (
@@ -44,8 +44,6 @@ _FOLDERS: Final = (
     DELETED_PODS_FOLDER,
     FAULTS_FOLDER,
     "images",
-    # The node's copies of its PersistentVolume objects.
-    "held",
     # Copies of the node's pods and their configuration.
     "kept",
     HOST_FOLDERS_FOLDER,
@@ -82,6 +80,10 @@ _FILES: Final = (
     # Written only by an agent that runs without root. It identifies the network namespace of its pods.
     NETWORK_FILE,
 )
+_WHY_KEPT: Final = {
+    VOLUMES_FOLDER: "has the data of persistent volumes",
+    known_volumes.FOLDER: "says to which claims that data belongs",
+}
 
 
 def _own_mounts(data_dir: Path) -> list[str]:
@@ -93,7 +95,7 @@ def _own_mounts(data_dir: Path) -> list[str]:
 
 def _mirror_steps(data_dir: Path) -> Iterator[str]:
     """Describes what happens to the node's copies of mirrored volumes."""
-    for volume in mirrored_volumes(saved_volumes(data_dir)):
+    for volume in mirrored_volumes(known_volumes.saved_volumes(data_dir)):
         home = data_dir / home_of(volume)
         if not (home / MIRROR_FOLDER).is_dir():
             continue
@@ -147,8 +149,7 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
             except OSError as error:
                 print_line(f"warning: cannot remove Orchestra's policies from firewalld: {error}")
         for left in await asyncio.to_thread(_remove, data_dir):
-            is_data = Path(left).name == VOLUMES_FOLDER
-            why = "has the data of persistent volumes" if is_data else "was not created by the agent"
+            why = _WHY_KEPT.get(Path(left).name, "was not created by the agent")
             print_line(f"{left} {why}, and is kept")
         if node_log_dir is not None:
             node_logs.remove_if_empty(node_log_dir)
@@ -171,6 +172,7 @@ def _remove(data_dir: Path) -> Sequence[str]:
         (data_dir / FOLDER_NAME).unlink()
     for name in _FOLDERS:
         remove_tree(data_dir / name)
+    known_volumes.forget_all_but_data(data_dir)
     for name in _FILES:
         (data_dir / name).unlink(missing_ok=True)
     with contextlib.suppress(OSError):

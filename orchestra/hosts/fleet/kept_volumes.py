@@ -48,6 +48,7 @@ for file in $(ls -tr); do
     case $file in *.volume) od -An -v -tx1 "$file" | tr -d ' \n'; echo ;; esac
 done"""
 _WRITE_RECORD: Final = 'umask 077; mkdir -p "$1/held" && cat >"$1/held/$2.volume"'
+_DELETE_RECORDS: Final = 'folder=$1; shift; for name; do rm -f "$folder/held/$name.volume"; done'
 _READ_IF_PRESENT: Final = '[ ! -e "$1" ] || cat "$1"'
 # After a failover that one host has missed, two hosts list a mirrored volume. The next cluster gets the first
 # one's data, and may delete the image on the other. A second hard link to the image in the folder $1 keeps
@@ -181,12 +182,15 @@ async def record_kept_volumes(remote: RemoteHost, data_objects: Sequence[DataObj
     # An earlier installation's volumes may not have been adopted yet.
     candidates, earlier_objects = await read_manifest(remote)
     records = []
+    plain_names = []
     for line in (await remote.shell.run(_READ_RECORDS, _data_dir(remote))).out.split():
         try:
             record = storage.PersistentVolume.FromString(bytes.fromhex(line))
         except PARSE_ERRORS:
             remote.show_note("warning: the record of a volume is damaged, so only its folder is kept")
             continue
+        if not volumes.is_mirrored(record):
+            plain_names.append(record.metadata.name)
         # The agent also has records of volumes that have moved away, and of those that a user has deleted.
         if volumes.node_of(record) == remote.name and not volumes.is_marked_for_erasure(record):
             records.append(record)
@@ -207,6 +211,8 @@ async def record_kept_volumes(remote: RemoteHost, data_objects: Sequence[DataObj
         await remote.write_file(manifest_path(remote), _MANIFEST_HEAD + yaml_text(_list_manifest(objects)))
     else:
         await remote.shell.run('rm -f "$1"', manifest_path(remote))
+    # The manifest takes the place of these records. The agent's reset still needs those of mirrored volumes.
+    await remote.shell.run(_DELETE_RECORDS, _data_dir(remote), *plain_names)
     return [_describe(remote, each) for each in kept]
 
 

@@ -10,6 +10,8 @@ from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.matching import CONFIRMING_PATCH, UNCONFIRMED
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.year.applications import REPLICATED_CLASS, applications
@@ -87,7 +89,8 @@ class Operator:
 
         async def visit(application, replica):
             expected = application.rows.setdefault(replica, [])
-            assert await self.rows_in(application, replica) == expected, f"{application.name}/db-{replica}"
+            found = await self.rows_in(application, replica)
+            assert found == expected, f"{application.name}/db-{replica} has {found}, and not {expected}"
             mark = f"row{next(self._marks)}"
             await self.shell(application, replica, f"echo {mark} >>/data/rows && sync /data/rows")
             expected.append(mark)
@@ -104,6 +107,15 @@ class Operator:
             if claim.namespace == application.name and claim.name.startswith("rows-db-"):
                 found[int(claim.name.removeprefix("rows-db-"))] = volumes.node_of(volume)
         return found
+
+    async def rows_in_replica(self, application):
+        """Returns the rows in the last complete copy of a replicated volume."""
+        for volume in (await self.site.client.list(PERSISTENT_VOLUME)).items:
+            replica = read_copies(volume).replica
+            if volume.spec.claimRef.namespace == application.name and replica:
+                folder = self.disk(replica.node) / volumes.home_of(volume) / replica.folder
+                return (folder / "rows").read_text().split()
+        return None
 
     def disk(self, name):
         return self.site.cluster.data_dir / name
@@ -125,10 +137,13 @@ class Operator:
             retry_on=OrchestraError,
         )
 
-    def wipe(self, name, but=""):
-        for path in self.disk(name).iterdir():
-            if path.name != but:
-                shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
+    def wipe(self, name):
+        shutil.rmtree(self.disk(name))
+
+    async def reset(self, node):
+        async with self.desk.start(f"agent --name {node} --data-dir {self.disk(node)} --reset") as process:
+            said, _ = await process.communicate()
+        assert process.returncode == 0, said
 
     async def follow_advice(self, waiting):
         """Runs the restore that `status` advises first for each of these applications."""
@@ -137,5 +152,11 @@ class Operator:
             code, text = await until(self.status, lambda said, pattern=pattern: re.search(pattern, said[1]))
             print(text)
             assert code != 0
-            for command in dict.fromkeys(re.findall(pattern, text)):
-                await self.desk.type(command)
+            for found in filter(None, (re.search(pattern, line) for line in text.splitlines())):
+                await self.desk.type(found[1])
+
+    async def confirm_kept_volumes(self):
+        """Gives the volumes that a new cluster has found on its nodes to the claims of their names."""
+        for volume in (await self.site.client.list(PERSISTENT_VOLUME)).items:
+            if volume.spec.claimRef.uid == UNCONFIRMED:
+                await self.desk.type(f"patch pv {volume.metadata.name} -p '{CONFIRMING_PATCH}'")

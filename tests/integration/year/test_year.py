@@ -71,12 +71,7 @@ async def new_card(operator, rng):
             lost[application.name] = replicas
     waiting = [each for each in operator.applications if each.name in lost]
     queue = operator.applications[-1]
-    (other,) = set(NODES) - {node}
-
-    def replica_is_current():
-        return any(file.read_text().split() == queue.rows[0] for file in operator.disk(other).rglob("rows"))
-
-    await until(replica_is_current, retry_on=OSError)
+    await until(lambda: operator.rows_in_replica(queue), lambda rows: rows == queue.rows[0], retry_on=OSError)
     await operator.switch_off(node)
     operator.wipe(node)
     for application in waiting:
@@ -142,28 +137,45 @@ async def bucket_outage(operator, rng):
     line.faults.clear()
 
 
-async def rebuild_from_files(operator, rng):
-    """The cluster is installed anew. Either the disks keep their data, or only the bucket has any."""
-    has_disks = rng.random() < 0.5
+async def install_anew(operator, *, keeps_nodes):
     for name in ("m1", *NODES):
         await operator.switch_off(name)
-        operator.wipe(name, but="volumes" if has_disks else "")
-    if not has_disks:
-        for application in operator.applications:
-            shutil.rmtree(operator.folder(application).path)
-            roll_back(application, application.rows)
+        if keeps_nodes and name in NODES:
+            await operator.reset(name)
+        else:
+            operator.wipe(name)
     for name in ("m1", *NODES):
         await operator.switch_on(name)
     await operator.wait_for_nodes()
-    if has_disks:
-        await operator.deploy_all()
-        await operator.check_and_write()
-        await operator.enable_backups()
-    else:
-        await operator.enable_backups()
-        await operator.deploy_all()
-        for application in operator.applications:
-            await operator.desk.type(f"backup restore {application.name}")
+
+
+async def rebuild_on_the_same_disks(operator, rng):
+    await install_anew(operator, keeps_nodes=True)
+    application = choose(operator, rng, lambda each: each.storage_class == "local")
+    await operator.deploy(application)
+    code, _ = await until(operator.status, lambda said: "orchestra patch pv" in said[1])
+    assert (code, await operator.running(application)) == (1, {})
+    await operator.confirm_kept_volumes()
+    await operator.deploy_all()
+    await operator.check_and_write()
+    await operator.enable_backups()
+    operator.note_backup()
+
+
+async def rebuild_from_the_bucket(operator, rng):
+    await install_anew(operator, keeps_nodes=False)
+    for application in operator.applications:
+        shutil.rmtree(operator.folder(application).path)
+        roll_back(application, application.rows)
+    await operator.enable_backups()
+    deployed = rng.sample(operator.applications, 3)
+    await operator.desk.type("apply -f class.yaml")
+    for application in deployed:
+        await operator.deploy(application)
+        await operator.rows_in(application, 0)
+    assert "backup restore" in (await operator.desk.type("backup restore", code=1)).err
+    for application in operator.applications:
+        await operator.desk.type(f"backup restore {application.name}")
     await operator.check_and_write()
     await operator.back_up()
 
@@ -178,7 +190,8 @@ EVENTS = [
     mistaken_deletion,
     deleted_file,
     bucket_outage,
-    rebuild_from_files,
+    rebuild_on_the_same_disks,
+    rebuild_from_the_bucket,
 ]
 
 

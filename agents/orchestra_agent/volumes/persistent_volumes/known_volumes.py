@@ -66,6 +66,24 @@ def saved_volumes(data_dir: Path) -> Iterator[storage.PersistentVolume]:
             yield volume
 
 
+def forget_all_but_data(data_dir: Path) -> None:
+    """Deletes the saved objects, except those of plain volumes whose data is here. It blocks.
+
+    With these the next cluster learns whose data that is, and starts no claim of that name empty.
+    """
+    kept = {
+        f"{each.metadata.name}{_SUFFIX}"
+        for each in saved_volumes(data_dir)
+        if not (volumes.is_mirrored(each) or volumes.is_marked_for_erasure(each))
+        and (data_dir / volumes.data_path(each)).is_dir()
+    }
+    for path in (data_dir / FOLDER).glob("*"):
+        if path.name not in kept:
+            path.unlink()
+    if not kept and (data_dir / FOLDER).exists():
+        (data_dir / FOLDER).rmdir()
+
+
 class KnownVolumes:
     """Maintains `last_known` and `erased` of the catalog.
 
