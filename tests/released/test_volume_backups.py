@@ -32,6 +32,7 @@ async def test_the_volumes_and_images_of_a_scheduled_backup_restore(version: str
     has_password = is_at_least(version, "0.6.0")
     flags = ["--backup-to=backups", "--backup-volumes", "--backup-images", RARELY]
     backup = f"{tmp_path}/backups"
+    keys = "" if has_password else f"--key-file={tmp_path}/m1/master.keys"
     if has_password:
         flags.append("--backup-password-file=password")
         backup += f" --password-file={tmp_path}/password"
@@ -44,6 +45,7 @@ async def test_the_volumes_and_images_of_a_scheduled_backup_restore(version: str
         await site.start("m1", *MASTER, code=old)
         await site.until_listening("127.84.0.1", 7170)
         await site.start("n1", *AGENT, code=old)
+        await site.until_done("wait", "node/n1", "--for=condition=Ready", "-s", ADDRESS, code=old)
         await site.until_done("apply", "-f", "claim.yaml", "-s", ADDRESS, code=old)
         (data,) = await until(lambda: list(tmp_path.glob("n1/volumes/*/data")))
         (data / "rows").write_bytes(content)
@@ -58,5 +60,5 @@ async def test_the_volumes_and_images_of_a_scheduled_backup_restore(version: str
     async with site_of() as cluster:
         await cluster.type(f"snapshot restore-volumes {backup} data --to-namespace restored")
         assert (await cluster.data("restored", "data")).joinpath("rows").read_bytes() == content
-        await cluster.type(f"snapshot restore {backup} --data-dir {tmp_path}/new")
+        await cluster.type(f"snapshot restore {backup} --data-dir {tmp_path}/new {keys}")
     assert pieces(tmp_path / "new") == pieces(tmp_path / "m1") != {}

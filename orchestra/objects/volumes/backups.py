@@ -171,7 +171,7 @@ def destination_files(series: str = "?" * 12) -> list[str]:
     They are recognized by name, because a node may have the destination at any path, or serve its bucket.
     """
     stem = f"orchestra-{series}"
-    return [f"{stem}-restic", f"{stem}-????????T??????Z.snapshot", f".{stem}-*.part"]
+    return [f"{stem}-restic", f"{stem}-images", f"{stem}-????????T??????Z.snapshot", f".{stem}-*.part"]
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:

@@ -11,6 +11,7 @@ from orchestra.master.backups.images.layout import images_folder
 from orchestra.master.backups.job import BackupJob, ResticJob
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.worker import run_job
+from orchestra.objects.volumes.backups import destination_files
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.image_records import PREFIX
 from orchestra.store.mvcc.keyindex import prefix_end
@@ -77,6 +78,8 @@ async def test_each_piece_is_stored_once_and_stays_while_a_backup_needs_it(folde
         assert not files_with(
             folder.location, *(each[:40] for each in first.values()), *map(str.encode, first)
         )
+        # A backup of a host path leaves these out.
+        assert all(any(map(path.match, destination_files())) for path in folder.location.iterdir())
         largest = max(images.iterdir(), key=os.path.getsize)
         largest.write_bytes(bytes(largest.stat().st_size))
         code, _, err = await restore("damaged")
