@@ -7,9 +7,10 @@ import time
 
 import pytest
 
+from orchestra.base.errors import OrchestraError, Unavailable
 from orchestra.pb.ledger_v1_pb2 import BackUpRequest
 from tests.integration.backups.bad_line import bad_line
-from tests.integration.backups.restic_clusters import Backups, site_of
+from tests.integration.backups.restic_clusters import DAYS, Backups, site_of
 from tests.integration.backups.test_enabling import enabling
 from tests.integration.backups.test_images import push
 from tests.integration.backups.test_last_good import filled_claims
@@ -82,6 +83,7 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
             killed = member.pid
             site.cluster.kill(member)
             await until(lambda: member.pid not in (killed, None, 0))
+            await until(site.client.backups.report, retry_on=Unavailable)
             line.end_outage()
 
         with at_most(line, 1.5 * size, "the backup"):
@@ -98,3 +100,33 @@ async def test_a_backup_and_a_restore_continue_after_a_crash(victim, bucket, tmp
                 await site.type("backup restore data")
         assert (folder / "rows").read_bytes() == content
         assert "snapshots/_" not in await site.type("get pv -o yaml")
+
+
+@pytest.mark.exhaustive
+@pytest.mark.timeout(1200)
+async def test_an_outage_outlasts_the_time_limits_of_restic(bucket, tmp_path):
+    size = 60 * MB
+    async with bad_line(bucket) as line, site_of() as site:
+        (folder,) = await filled_claims(site, tmp_path, "data")
+        (folder / "rows").write_bytes(os.urandom(size))
+        # restic repeats a request after five minutes, and renews its lock as often.
+        line.plan_outage(size // 2, 330)
+        with at_most(line, 1.5 * size, "the backup"):
+            said = await site.type(f"{enabling(Backups(line.where, tmp_path))} --timeout=0")
+        assert "waiting up to 15 minutes for the bucket: cannot " in said
+
+
+@pytest.mark.exhaustive
+async def test_a_backup_continues_after_it_has_given_up(bucket, tmp_path):
+    size = 60 * MB
+    async with bad_line(bucket) as line, site_of() as site:
+        backups = Backups(line.where, tmp_path)
+        line.where.location.line.patience_seconds = 1
+        (folder,) = await filled_claims(site, tmp_path, "data")
+        (folder / "rows").write_bytes(os.urandom(size))
+        line.plan_outage(size * 2 // 3, 3600)
+        with at_most(line, 1.5 * size, "the backup"):
+            with pytest.raises(OrchestraError, match="tried for 1 s"):
+                await backups.take(site, DAYS[0])
+            line.end_outage()
+            assert (await backups.take(site, DAYS[1])).warning == ""

@@ -50,8 +50,8 @@ class Repository:
         command = CopyCommand(verb="BACK_UP", source="data", target="copy", **fields)
         return self._run(command, home, Access.APPEND, pause, on_request)
 
-    def recover(self, home, on_request=None):
-        command = CopyCommand(verb="RECOVER", target="restored")
+    def recover(self, home, on_request=None, **fields):
+        command = CopyCommand(verb="RECOVER", target="restored", **fields)
         self.inexact = self._run(command, home, Access.READ, None, on_request).unreadable
         return home / "restored"
 

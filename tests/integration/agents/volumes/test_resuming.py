@@ -19,13 +19,13 @@ from tests.needs import needs, needs_root
 MIB = 1 << 20
 
 
-def interrupted_restore(repository, home, after_bytes):
+def interrupted_restore(repository, home, after_bytes, **fields):
     def on_request(_):
         if repository.traffic.from_destination > after_bytes:
             raise Interrupted
 
     with pytest.raises((OrchestraError, ConnectionError)):
-        repository.recover(home, on_request)
+        repository.recover(home, on_request, **fields)
     assert not (home / "restored").exists()
     return repository.traffic.from_destination
 
@@ -62,6 +62,27 @@ def test_a_restore_continues_and_is_exact(tmp_path):
     os.setxattr(data / "sparse", "user.new", b"new")
     assert facts(repository.recover(home)) == saved
     assert repository.traffic.from_destination < 9 * MIB
+
+
+@needs("restic")
+@needs_root
+def test_a_host_folder_changes_only_when_its_restore_has_ended(tmp_path):
+    home = tmp_path / "home"
+    (home / "data").mkdir(parents=True)
+    (home / "data/rows").write_bytes(os.urandom(32 * MIB))
+    repository = Repository(tmp_path / "repository")
+    repository.back_up(home)
+    folder = tmp_path / "project/photos"
+    folder.mkdir(parents=True)
+    (folder / "rows").write_text("damaged")
+    target = {"source": str(folder), "host_folder": {"path": str(folder)}}
+
+    interrupted_restore(repository, home, 24 * MIB, **target)
+    assert (folder / "rows").read_text() == "damaged"
+    repository.recover(home, **target)
+    assert facts(folder) == facts(home / "data")
+    assert repository.traffic.from_destination < 24 * MIB
+    assert not list(folder.parent.glob("*restoring"))
 
 
 async def test_an_abandoned_restore_is_removed_after_a_day(tmp_path):
