@@ -129,7 +129,7 @@ async def test_the_life_of_a_project(site):
     shop.write("more.yaml", "services: {web: {environment: {MODE: fancy}}}")
     lines = (await shop.type("diff -f compose.yaml -f more.yaml", code=1)).out.splitlines()
     added = [line.lstrip("+ ") for line in lines if line.startswith("+ ") and "config-hash" not in line]
-    assert added == ["value: fancy"]
+    assert added == ["1-moreyaml: '***'", "index.json: '*** (after)'", "value: fancy"]
     assert "deleted" in (await shop.type("delete -f compose.yaml")).out
     assert len(await site.client.list(PERSISTENT_VOLUME_CLAIM, "shop")) == 1
     await shop.type("compose -p shop down -v")

@@ -197,7 +197,8 @@ def change(page, kind):
 async def test_a_pasted_compose_file_is_deployed(site, image, tmp_path):
     async with site.visit("create/compose") as page:
         await paste_project(page, "name: blog\n" + COMPOSE.replace("FOLDER", str(tmp_path)), "GREETING=hello")
-        await expect(change(page, "Secret")).to_contain_text("Create")
+        for secret in ("web-env-", "blog-compose-files"):
+            await expect(change(page, secret)).to_contain_text("Create")
         async with page.expect_response(re.compile("compose/v1/image")) as reading:
             assert await deploy_project(site, page, "blog") == "hello\n"
         assert (await reading.value).ok
@@ -242,7 +243,7 @@ async def test_the_page_starts_and_updates_a_project_of_the_command_line(site, i
     async with site.visit("create/compose") as page:
         await paste_project(page, text, "GREETING=hello")
         await expect(change(page, "Job")).to_contain_text("Start")
-        await expect(change(page, "Secret")).to_contain_text("Unchanged")
+        await expect(change(page, "web-env-")).to_contain_text("Unchanged")
         assert await serious_faults(page) == []
         assert await deploy_project(site, page, "wiki") == "hello\nhello\n"
         await expect(page.locator(".volumes")).to_contain_text(re.compile(r"used, .* free on its disk"))
