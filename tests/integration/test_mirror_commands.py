@@ -105,9 +105,7 @@ async def test_a_drain_waits_for_the_second_copy_and_then_for_the_handover(shell
         draining = group.create_task(
             drain(client, "a", DrainOptions(grace_seconds=0), said.append, said.append)
         )
-        await until(
-            lambda: f"waiting for a mirrored volume: claim default/data is not redundant: {RESYNCING}" in said
-        )
+        await until(lambda: f"waiting for the second copy of claim default/data: {RESYNCING}" in said)
         assert (await client.list(POD, "default")).items
         await change(shell)
         await until(lambda: said[-1].startswith("waiting for the move to b of claim default/data"))
@@ -117,9 +115,13 @@ async def test_a_drain_waits_for_the_second_copy_and_then_for_the_handover(shell
 
 
 @pytest.mark.parametrize("node", ["a", "b"])
-async def test_a_drain_only_warns_if_waiting_is_useless(shell: Shell, node: str) -> None:
+async def test_only_force_drains_the_node_of_the_only_usable_copy(shell: Shell, node: str) -> None:
     await create_volume(shell, "node b: the disk is full")
-    code, _, err = await shell(f"drain {node}")
+    if node == "a":
+        code, out, err = await shell("drain a --timeout 2s")
+        assert (code, "drained" in out) == (1, False)
+        assert "timed out waiting for the second copy of claim default/data: node b: the disk is full" in err
+    code, _, err = await shell("drain a --force" if node == "a" else "drain b")
     warning = "Warning: claim default/data is not redundant: node b: the disk is full. It is unavailable without node a\n"
     assert (code, err) == (0, warning if node == "a" else "")
 

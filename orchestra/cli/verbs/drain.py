@@ -78,7 +78,12 @@ COMMANDS = (
                 type="bool",
             ),
             DRY_RUN,
-            Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool"),
+            Flag(
+                "force",
+                "Also delete pods without a controller, which are not replaced. Do not wait for a mirrored "
+                "volume whose second copy cannot catch up.",
+                type="bool",
+            ),
             Flag(
                 "grace-period",
                 "How many seconds each pod gets to stop. A negative value means the pod's own setting.",

@@ -52,6 +52,7 @@ async def drain(client: Client, node: str, options: DrainOptions, say: Say, warn
         node=node,
         mode=DrainRequest.DRY_RUN if options.dry_run == "server" else DrainRequest.PREVIEW,
         force=options.force,
+        accepts_single_copies=options.force,
         ignore_daemonsets=options.ignore_daemonsets,
         delete_emptydir_data=options.delete_emptydir_data,
         disable_eviction=options.disable_eviction,
@@ -93,7 +94,10 @@ async def _step(client: Client, request: DrainRequest) -> DrainProgress:
         try:
             return await client.drain_step(request)
         except NotSupported:
-            raise NotSupported("the leading master is too old: upgrade it, or use kubectl drain") from None
+            raise NotSupported(
+                "the leading master is older than 0.8.0: upgrade the masters with `orchestra fleet upgrade`, "
+                "or run this command on the leader's machine"
+            ) from None
         except (Unavailable, DeadlineExceeded):
             if now() > give_up_at:
                 raise

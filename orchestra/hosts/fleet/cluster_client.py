@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet.plans import ListedMaster, masters_blocking_stop
+from orchestra.hosts.fleet.plans import ListedMaster, masters_blocking_stop, why_no_external_reboot
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -342,6 +342,8 @@ class SshClusterClient:
             # No pod could be stopped there, and the reboot may be the repair.
             yield
             return
+        if why := why_no_external_reboot({each.name: each.installed.release for each in self.master_hosts()}):
+            raise OrchestraError(why)
         earlier = reboots.reboot_of(node)
         if earlier is not None and earlier.stage not in reboots.ENDED:
             raise OrchestraError("it is being rebooted already: see `orchestra node status`")

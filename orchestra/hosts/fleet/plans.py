@@ -258,6 +258,20 @@ def is_older(release: str, than: str) -> bool:
     return Version(release.rpartition("-")[0]) < Version(than.rpartition("-")[0])
 
 
+def why_no_external_reboot(master_releases: Mapping[str, str]) -> str:
+    """Returns why the masters cannot lead a host through a reboot that the fleet carries out, or "".
+
+    A master of 0.7.0, which may become the leader at any time, would reboot the host too.
+    """
+    for name, release in sorted(master_releases.items()):
+        if release and is_older(release, than="0.8.0.dev0-"):
+            return (
+                f"the master of {name} still runs {release}: run `orchestra fleet upgrade` first, "
+                "or use `orchestra node reboot`"
+            )
+    return ""
+
+
 def restart_rank(name: str, members: Mapping[str, ListedMaster]) -> int:
     """Returns a sort key that puts agents first and the leader last, so that leadership moves only once.
 

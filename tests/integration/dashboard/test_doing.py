@@ -245,8 +245,14 @@ async def test_a_node_is_cordoned_and_drained_within_budgets(browser):
         await dialog.get_by_label("Evict the marked pods too").check()
         await button(dialog, "Drain").click()
         await expect(dialog.get_by_text("budget web needs 4 healthy pods").first).to_be_visible()
+        await button(dialog, "Stop draining").click()
+        await expect(page.get_by_text("cordoned, but not drained: 2 pods left")).to_be_visible()
         await site.run("""patch pdb/web -p '{"spec":{"minAvailable":3}}'""")
+        await button(page, "Drain").click()
+        await button(dialog, "Drain").click()
         await expect(dialog).to_contain_text("The node is drained.")
+        await button(dialog, "Close").click()
+        await expect(page.get_by_text("This node is drained.")).to_be_visible()
         pods = await until(lambda: site.client.list(POD, "default"))
         assert [pod.spec.nodeName for pod in pods.items] == ["n2"] * 4
 

@@ -130,7 +130,9 @@ class Drainer:
         state = request.state if request.state.began else drains.begin(cluster, pods)
         state.was_cordoned = node.spec.unschedulable
         patience = request.patience_seconds if request.HasField("patience_seconds") else None
-        step = drains.plan(cluster, request.node, pods, state, patience)
+        step = drains.plan(
+            cluster, request.node, pods, state, patience, accepts_single_copies=request.accepts_single_copies
+        )
         daemons = list(filter(is_daemon, selected))
         progress = DrainProgress(
             state=step.state,
@@ -153,7 +155,7 @@ class Drainer:
             if with_files:
                 names = ", ".join(sorted(with_files))
                 progress.warnings.append(f"containers lose the files outside their volumes: {names}")
-        if progress.failures or request.mode == DrainRequest.PREVIEW:
+        if progress.failures:
             return progress
         if request.mode == DrainRequest.DRY_RUN:
             step = replace(step, evict=step.pods)
@@ -163,6 +165,8 @@ class Drainer:
             if not step.pods and not step.volume_waits:
                 progress.failures.extend(step.failures)
                 progress.is_drained = not step.failures and not step.waits
+        if request.mode == DrainRequest.PREVIEW:
+            return progress
         described = {each.uid: each for each in progress.pods}
         for pod in step.evict:
             await authorize(pod)

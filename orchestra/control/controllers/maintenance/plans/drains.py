@@ -1,6 +1,6 @@
 """Plans the next step of a drain, for a user or for a reboot.
 
-1. It waits for the mirrored volumes whose second copies are catching up.
+1. It waits until no mirrored volume has its only usable copy on the node.
 2. It evicts the pods, but not a workload's last ready pod while another one is starting.
 3. It waits for the final copy of each replicated volume, and until volumes have followed their pods.
 4. It waits until the replacements are ready, unless they fit no node.
@@ -74,6 +74,8 @@ def plan(
     pods: Sequence[core.Pod],
     state: DrainState,
     patience_seconds: float | None = None,
+    *,
+    accepts_single_copies: bool = False,
 ) -> DrainStep:
     """Returns the next step in removing `pods`. The caller has chosen the node's other pods to stay."""
     # A pod that was created after the drain began has bypassed the cordon, for example with a toleration. So
@@ -87,12 +89,16 @@ def plan(
     state.claims[:] = sorted({*state.claims, *(claim for pod in replaced for claim in lasting_claims(pod))})
 
     all_volumes = cluster.volumes()
-    unsynced = mirror_readiness.why_wait(all_volumes, node, cluster.nodes)
-    if unsynced:
-        step.volume_waits["a mirrored volume"] = unsynced
-    else:
-        at_risk = mirror_readiness.volumes_at_risk(all_volumes, node, cluster.nodes)
-        step.warnings += [f"{message}. It is unavailable without node {node}" for message in at_risk]
+    for message, volume in mirror_readiness.volumes_at_risk(all_volumes, node, cluster.nodes).items():
+        subject = f"the second copy of {claim_text(volume)}"
+        why = message.removeprefix(f"{claim_text(volume)} is not redundant: ")
+        if mirror_readiness.is_recovering(volume, cluster.nodes):
+            step.volume_waits[subject] = why
+        elif accepts_single_copies or not mirror_readiness.record_of(volume).is_formatted:
+            step.warnings.append(f"{message}. It is unavailable without node {node}")
+        else:
+            step.volume_waits[subject] = f"{why}. Only `orchestra drain --force` goes on without that copy"
+    may_evict = not step.volume_waits
     stored = (cluster.observe(each) for each in all_volumes if volumes.node_of(each) == node)
     idle = [each for each in filter(None, stored) if _plan_copy(step, each, pods)]
     state.empty_since = 0 if leaving or step.volume_waits else state.empty_since or cluster.now
@@ -103,7 +109,7 @@ def plan(
     state.patient_since = 0 if step.volume_waits else state.patient_since or cluster.now
     waited = abs(cluster.now - (state.patient_since or cluster.now))
     is_patient = patience_seconds is None or waited < patience_seconds
-    if not unsynced:
+    if may_evict:
         step.evict, step.held = choose_evictions(
             cluster.workload if is_patient else lambda uid: None, leaving
         )

@@ -238,7 +238,9 @@ def _plan_draining(cluster: RebootObserved, node: core.Node, reboot: Reboot) -> 
     state = DrainState(
         began=reboot.since, ready=reboot.ready, claims=reboot.claims, empty_since=reboot.empty_since
     )
-    drain = drains.plan(cluster, name_of(node), [pod for pod in pods if pod not in staying], state)
+    moving = [pod for pod in pods if pod not in staying]
+    # The machine returns, so only `_why_mirror_waits` holds up a reboot.
+    drain = drains.plan(cluster, name_of(node), moving, state, accepts_single_copies=True)
     reboot = replace(reboot, claims=list(drain.state.claims), empty_since=drain.state.empty_since)
     waits = drain.waits if cluster.now - reboot.since < LAST_COPY_SECONDS else drain.replacement_waits
     held = [pod for pod in pods if pod.metadata.uid in drain.held]

@@ -15,9 +15,10 @@ const { button, dialog, div, form, h2 } = tags;
  * @param {() => void} props.onClose
  * @param {boolean} [props.isDangerous]
  * @param {boolean} [props.staysOpen] whether it has a result to show after `confirm`
+ * @param {string} [props.stopVerb] the text of the closing button while `confirm` runs
  * @param {Child} [props.children]
  */
-export function Dialog({ title, verb, confirm, onClose, isDangerous, staysOpen, children }) {
+export function Dialog({ title, verb, confirm, onClose, isDangerous, staysOpen, stopVerb, children }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const [stop] = useState(() => new AbortController());
   const [state, setState] = useState(
@@ -51,7 +52,7 @@ export function Dialog({ title, verb, confirm, onClose, isDangerous, staysOpen, 
       failure(state.error),
       div(
         { class: "buttons" },
-        action(state.isDone ? "Close" : "Cancel", close),
+        action(state.isDone ? "Close" : (state.isBusy && stopVerb) || "Cancel", close),
         state.isDone || button({ type: "submit", class: look, disabled: !confirm || state.isBusy }, verb),
       ),
     ),

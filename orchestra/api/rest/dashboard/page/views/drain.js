@@ -12,6 +12,7 @@ import { Dialog } from "../parts/dialog.js";
 const { li, p, span, ul } = tags;
 
 const LOOK_MS = 500;
+const STATE_MS = 3000;
 // A replacement that is not ready after this long does not hold up the drain.
 const PATIENCE_SECONDS = 60;
 
@@ -44,6 +45,26 @@ const notes = (label, lines) =>
     { class: "drain-notes", "aria-label": label },
     lines.map((line) => li({ key: line }, prose(line))),
   );
+
+/**
+ * Says whether a cordoned node is drained. The masters do not know whether anybody is draining it.
+ * @param {{ node: string }} props
+ */
+export function DrainState({ node }) {
+  const request = { node, mode: "PREVIEW", force: true, deleteEmptydirData: true };
+  const { value, error } = useLoad((signal) => step(request, signal), node, { everyMs: STATE_MS });
+  if (error || !value) return failure(error);
+  const left = [
+    value.pods && `${counted(value.pods.length, "pod")} left`,
+    ...Object.keys(value.waits ?? {}).map((subject) => `${subject} is missing`),
+    ...(value.failures ?? []),
+  ];
+  const text = value.isDrained
+    ? "This node is drained. Its machine can be switched off."
+    : `This node is cordoned, but not drained: ${left.filter(Boolean).sort().join("; ")}. ` +
+      "A drain goes on only while its dialog is open or its command runs.";
+  return p({ class: `notice ${value.isDrained ? "IDLE" : "BUSY"}`, role: "status" }, span(null, prose(text)));
+}
 
 /** @param {import("./actions.js").Asking} asking */
 export function Drain({ target, path, onClose }) {
@@ -91,11 +112,11 @@ export function Drain({ target, path, onClose }) {
   ];
   const summary = progress?.isDrained
     ? "The node is drained. Its machine can be switched off."
-    : `This cordons the node and evicts ${counted(pods.size, "pod")}. Keep this dialog open until it has finished.`;
+    : `This cordons the node and evicts ${counted(pods.size, "pod")}. Closing this dialog stops the drain, and leaves the node cordoned.`;
   const confirm = Boolean(preview) && (acceptsLoss || !hasLosses) && drain;
   return h(
     Dialog,
-    { title: `Drain ${node}`, verb: "Drain", confirm, onClose, isDangerous: true, staysOpen: true },
+    { title: `Drain ${node}`, verb: "Drain", confirm, onClose, isDangerous: true, staysOpen: true, stopVerb: "Stop draining" },
     preview ? p({ role: "status" }, summary) : (failure(error) ?? loading()),
     notes("Applications that cannot move", immovable.sort()),
     pods.size > 0 &&

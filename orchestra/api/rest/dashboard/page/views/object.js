@@ -55,6 +55,12 @@ function Tab({ name, subject }) {
   return value ? h(value, subject) : (failure(error) ?? loading());
 }
 
+/** @param {{ node: string }} props */
+function Cordoned({ node }) {
+  const { value, error } = useLoad(() => import("./drain.js"), "");
+  return value ? h(value.DrainState, { node }) : failure(error);
+}
+
 /** @param {{ kind: Kind, namespace: string, name: string, tab: string }} props */
 function Page({ kind, namespace, name, tab }) {
   const { value: object, error } = useObject(pathOf(kind, namespace), name);
@@ -89,8 +95,10 @@ function Page({ kind, namespace, name, tab }) {
       each ? each.charAt(0).toUpperCase() + each.slice(1) : "Summary",
     ),
   );
+  const isCordoned = !kind.group && kind.kind === "Node" && subject.object.spec?.unschedulable;
   return group(
     head,
+    isCordoned && may("list", "", "pods") && h(Cordoned, { node: name }),
     nav({ class: "tabs", "aria-label": `Views of ${name}` }, tabs),
     h(Tab, { key: `${subject.object.metadata.uid}/${tab}`, name: tab, subject }),
   );
