@@ -5,12 +5,10 @@ A detached claim keeps its data, under an identity that no conversion asks for. 
 
 from collections.abc import Collection, Iterable
 
-from orchestra.compose.conversion.claims import LEFT_BY_DOWN
-from orchestra.compose.conversion.data.anonymous import anonymous_volume_of
-from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.labels import PROJECT_LABEL, label_value
 from orchestra.compose.requests import with_annotations
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN, anonymous_volume_of
 from orchestra.pb import storage
 
 _PREFIX = "anonymous:"

@@ -9,7 +9,7 @@ from typing import Final
 
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data.sharing import LINK_PREFIX, SharedVolume
-from orchestra.compose.conversion.data.volume_names import IDENTITY, VOLUME_NAME, claim_name, has_own_name
+from orchestra.compose.conversion.data.volume_names import VOLUME_NAME, claim_name, has_own_name
 from orchestra.compose.conversion.extension import EXTENSION, VolumeExtension, volume_extension
 from orchestra.compose.conversion.labels import (
     DATA_LABEL,
@@ -26,10 +26,9 @@ from orchestra.objects import kinds, names, volumes
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.objects.volumes.project_files import FILES_LABEL
+from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN
 from orchestra.pb import storage
 
-# On the claim of an anonymous volume: removing its service detaches it. See `compose/anonymous_volumes.py`.
-LEFT_BY_DOWN: Final = "orchestra.dev/compose-left-by-down"
 # On a claim: the Compose file has chosen its class, so that the class is among the fields that `apply` owns.
 _HAS_CLASS: Final = "orchestra.dev/compose-class"
 # The size of a claim for which the file gives none. It only has to be free on the node's disk when the volume

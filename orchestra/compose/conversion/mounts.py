@@ -15,27 +15,25 @@ from orchestra.compose.conversion.binds import (
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.container.secrets_and_configs import mount_secrets_and_configs
 from orchestra.compose.conversion.context import Context
-from orchestra.compose.conversion.data.anonymous import (
-    AnonymousVolume,
-    anonymous_volume_of,
-    is_unsaved,
-    normalize_target,
-)
+from orchestra.compose.conversion.data.anonymous import is_unsaved, normalize_target
 from orchestra.compose.conversion.docker_api.socket_mounts import DEFAULT_PATH, mount_socket, socket_target
 from orchestra.compose.conversion.extension import EXTENSION, copy_setting, volume_extension
 from orchestra.compose.conversion.files import mount_content
-from orchestra.compose.conversion.groups import Group, Member, referenced_service
+from orchestra.compose.conversion.groups import Group, Member, Restart, referenced_service
 from orchestra.compose.conversion.locations import Locations
 from orchestra.compose.conversion.options import add_tmpfs
 from orchestra.compose.conversion.unapplied import refuse
 from orchestra.compose.model import Mount
 from orchestra.compose.project import KeyPath
 from orchestra.objects.volumes.backups import EXCLUDE, entries_of, pattern_below, settings_of
-from orchestra.objects.workloads.replica_claims import default_claim_name
+from orchestra.objects.workloads.replica_claims import (
+    FROM_IMAGE,
+    AnonymousVolume,
+    anonymous_volume_of,
+    default_claim_name,
+)
 from orchestra.pb import core, meta
 
-# On the claim of an anonymous volume: it stands for a VOLUME of the image, and not for an entry in the file.
-_FROM_IMAGE: Final = "orchestra.dev/compose-image-volume"
 # Like containerd, a node ignores an image's VOLUMEs in these folders.
 _KERNEL_FOLDERS: Final = ("/proc/", "/sys/", "/dev/")
 
@@ -134,7 +132,7 @@ class _Mounts:
         facts = self._context.target.images.get(member.container.image)
         if facts is None:
             claims = (
-                each for each in self._claims.stored.values() if _FROM_IMAGE in each.metadata.annotations
+                each for each in self._claims.stored.values() if FROM_IMAGE in each.metadata.annotations
             )
             volumes = filter(None, map(anonymous_volume_of, claims))
             targets = {each.target for each in volumes if each.service == member.name}
@@ -287,11 +285,14 @@ class _Mounts:
         owner = entry.owner
         owner_group = self._groups[owner.name]
         first = AnonymousVolume(owner.name, target)
-        if owner_group.is_global:
-            context.warn(entry.path, f"as in Swarm, {target} of a global service ends with its pod")
-        elif is_unsaved(context, owner, target, is_from_image=entry.is_from_image):
+        # A DaemonSet's pods cannot have claims of their own.
+        is_global = owner_group.is_global and owner_group.restart is Restart.ALWAYS
+        if is_unsaved(context, owner, target, is_from_image=entry.is_from_image, is_global=is_global):
             # A claim would replace the pod. `plan_update` refuses that, whatever the reason.
             owner.unsaved_volumes.add(target)
+        elif is_global:
+            why = "a global service keeps it only in its pods"
+            context.warn(entry.path, f"an update will need --renew-anon-volumes, and empty {target}: {why}")
         else:
             name = self._anonymous_claim(first, f"{owner.name}{target}", entry)
             if group is owner_group:
@@ -312,7 +313,7 @@ class _Mounts:
         labels = entry.mount.get("volume", {}).get("labels")
         name = self._claims.ensure(volume.identity, wanted_name, entry.path, labels=labels)
         if entry.is_from_image:
-            self._claims.added[name].metadata.annotations[_FROM_IMAGE] = "true"
+            self._claims.added[name].metadata.annotations[FROM_IMAGE] = "true"
         return name
 
     def _mount_claim(

@@ -31,7 +31,7 @@ from orchestra.objects.pods import references, start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.volumes import links
 from orchestra.objects.workloads import jobs
-from orchestra.objects.workloads.replica_claims import replica_claims_of
+from orchestra.objects.workloads.replica_claims import anonymous_volume_of, replica_claims_of
 from orchestra.pb import apps, batch, core, storage
 
 _EXPOSE_MANAGERS: Final = ("kubectl-expose", "orchestra-expose")
@@ -168,6 +168,13 @@ def plan_down(
 
     workloads = [obj for obj in objects if template_of(obj) is not None and is_selected(obj)]
     released = {name for obj in workloads for name in used_objects(obj)}
+    removed_services = {name for obj in workloads for name in _services_of(obj)}
+    # A workload does not name the claims of former replicas, or of those that `orchestra scale` has added.
+    released.update(
+        ("PersistentVolumeClaim", obj.metadata.name)
+        for obj in objects
+        if (volume := anonymous_volume_of(obj)) and volume.service in removed_services
+    )
     in_use = {
         name for obj in existing if not is_selected(obj) for name in used_objects(obj, follow_claims=False)
     }
@@ -301,9 +308,10 @@ def _unsaved_conflicts(
         if template_of(obj) and (recreate or config_hash_of(obj) != stored.get(object_key(obj)))
     }
     return [
-        f"the update would erase {path} of the service {name}, which was deployed without a claim for that "
-        f"volume. Save what you need with `orchestra compose cp {name}:{path} FOLDER`. Then run "
-        f"`orchestra compose up -d --renew-anon-volumes {name}`, after which the volume survives updates"
+        f"the update would erase {path} of the service {name}, because new pods cannot mount that volume "
+        f"again. Save what you need with `orchestra compose cp {name}:{path} FOLDER`. Then run "
+        f"`orchestra compose up -d --renew-anon-volumes {name}`. Unless the service is global, the volume "
+        "survives later updates"
         for name, service in conversion.services.items()
         if service.label in replaced
         for path in service.unsaved_volumes

@@ -67,6 +67,7 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     _set_start_order(context, group, kind, earlier)
     if group.is_stateful and kind != "DaemonSet":
         _set_fencing(context, group)
+    runs_once = _runs_once(context, group)
     job_spec = _job_spec(group) if kind == "Job" else batch.JobSpec()
     # With `depends_on.restart`, a change of the dependency replaces this pod too.
     followed = [earlier[name].config_hash for _, name, entry in group.dependencies if entry.get("restart")]
@@ -83,7 +84,7 @@ def _add_workload(context: Context, group: Group, earlier: Mapping[str, _Workloa
     context.add_user_labels(metadata, deploy.get("labels", {}), group.leader.path("deploy", "labels"))
     workload: batch.Job | apps.Deployment | apps.StatefulSet | apps.DaemonSet
     if kind == "Job":
-        if not _runs_once(group):
+        if not runs_once:
             metadata.annotations[REPLACE_INTERRUPTED] = "true"
         workload = batch.Job(metadata=metadata, spec=job_spec)
         # Applying the project then also starts a service that `orchestra compose stop` has suspended.
@@ -207,13 +208,22 @@ def _keeps_pin(context: Context, group: Group) -> bool:
     )
 
 
-def _runs_once(group: Group) -> bool:
-    """Whether the file explicitly forbids the restart of one of the pod's containers."""
-    return any(
-        member.restart is Restart.NEVER
-        and ("restart" in member.service or "restart_policy" in member.service.get("deploy", {}))
+def _runs_once(context: Context, group: Group) -> bool:
+    """Whether the file explicitly forbids the restart of one of the pod's containers, and so of the pod."""
+    once = [
+        member
         for member in group.members
-    )
+        if member.restart is Restart.NEVER
+        and ("restart" in member.service or "restart_policy" in member.service.get("deploy", {}))
+    ]
+    restarted = next((each.name for each in group.members if each.restart is not Restart.NEVER), "")
+    for member in once if restarted else ():
+        context.error(
+            member.path("restart" if "restart" in member.service else "deploy"),
+            f"cannot be kept: {member.name} shares a pod with {restarted}, so it runs again whenever that "
+            "pod is replaced. Remove this setting to allow that, or stop sharing the network",
+        )
+    return bool(once)
 
 
 def _job_spec(group: Group) -> batch.JobSpec:

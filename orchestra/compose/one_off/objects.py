@@ -8,7 +8,6 @@ from orchestra.compose.containers import ONE_OFF_LABEL
 from orchestra.compose.conversion import SERVICE_LABEL, Conversion
 from orchestra.compose.conversion.container.substituted import literal
 from orchestra.compose.conversion.context import object_key
-from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.conversion.labels import DATA_LABEL
 from orchestra.compose.one_off.overrides import Overrides
 from orchestra.objects.copying import copy_of
@@ -21,6 +20,7 @@ from orchestra.objects.pods import start_order
 from orchestra.objects.pods.docker_options import format_options, parse_options
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.phases import OWN_SERVICES
+from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import core, networking
 
 # The scheduling gate that holds the pod until its own objects are in place.

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from orchestra.compose.conversion.data.anonymous import anonymous_volume_of
 from orchestra.compose.conversion.data.volume_names import has_volume_name
 from orchestra.compose.project import KeyPath, Project
+from orchestra.objects.workloads.replica_claims import anonymous_volume_of
 from orchestra.pb import storage
 
 # On a claim that `compose migrate` has created: a hash of when Docker last started the project's containers.

@@ -15,8 +15,8 @@ from orchestra.cli.compose.data.model import FROM_FOLDER, DockerContainer, volum
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.compose.conversion import Conversion, Target
-from orchestra.compose.conversion.data.volume_names import IDENTITY
 from orchestra.compose.project import Project
+from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import storage
 
 # The record of Docker's volumes that were copied, or left behind on purpose, with the names of their claims.

@@ -6,9 +6,8 @@ from orchestra.compose.conversion.labels import PROJECT_LABEL, dns_name, label_v
 from orchestra.compose.project import Project
 from orchestra.objects import names
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.workloads.replica_claims import IDENTITY
 
-# On a claim: its identity.
-IDENTITY: Final = "orchestra.dev/compose-volume"
 # On the claim of a volume with a name of its own: that name.
 VOLUME_NAME: Final = "orchestra.dev/compose-volume-name"
 

@@ -22,9 +22,11 @@ from orchestra.control.controllers.workloads.plans.stateful_set_claims import (
     is_about_to_be_deleted,
     new_claim,
     owners_of,
+    replica_claim,
 )
 from orchestra.control.controllers.workloads.pod_control import failure_message, success_message
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET
+from orchestra.objects.workloads.replica_claims import replica_claims_of
 from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
 from orchestra.pb import apps, core, meta
 from orchestra.store.events import Recorder
@@ -42,6 +44,11 @@ def _stems_of_set(owner: apps.StatefulSet) -> Iterable[str]:
     return [f"{namespace}/{claim_name(template, name)}" for template in owner.spec.volumeClaimTemplates]
 
 
+def _watched_stems(owner: apps.StatefulSet) -> Iterable[str]:
+    firsts = (f"{owner.metadata.namespace}/{first}" for first in replica_claims_of(owner.metadata))
+    return {*_stems_of_set(owner), *firsts}
+
+
 class StatefulSetClaims:
     """The claims of all StatefulSets. It queues a StatefulSet when one of its claims changes."""
 
@@ -55,7 +62,7 @@ class StatefulSetClaims:
         self._claims = context.informers.of(PERSISTENT_VOLUME_CLAIM)
         self._reader = ClaimReader(context)
         self.informers = self._reader.informers
-        self._sets.add_index(_STEM, _stems_of_set)
+        self._sets.add_index(_STEM, _watched_stems)
         self._claims.add_index(_STEM, lambda claim: (_stem_of_claim(claim),))
         self._claims.subscribe(self._claim_changed)
         # The uids of the existing claims for which the event ConflictingController was already recorded.
@@ -83,16 +90,44 @@ class StatefulSetClaims:
     def uses(self, owner: apps.StatefulSet, pod: core.Pod) -> list[ClaimUse]:
         """Describes the claims of a new pod, including those that are not cached yet."""
         templates = {claim_name(each, pod.metadata.name): each for each in owner.spec.volumeClaimTemplates}
+        templates.update((claim.metadata.name, claim) for _, claim in self._unlisted_claims(owner, pod))
         return self._reader.uses(pod, templates)
 
+    def _unlisted_claims(
+        self, owner: apps.StatefulSet, pod: core.Pod
+    ) -> list[tuple[core.PersistentVolumeClaimVolumeSource, VolumeClaim]]:
+        """Returns the anonymous volumes of a replica that `compose up` has not seen, with their claims."""
+        namespace = owner.metadata.namespace
+        ordinal = split_ordinal(pod.metadata.name)[1]
+        listed = replica_claims_of(owner.metadata)
+        unlisted = {first for first, others in listed.items() if len(others) < ordinal}
+        if not unlisted:
+            return []
+        existing = self._claims.by_index(BY_NAMESPACE, namespace)
+        sources = {each.name: each.volumeSource.persistentVolumeClaim for each in pod.spec.volumes}
+        found = []
+        for volume in owner.spec.template.spec.volumes:
+            name = volume.volumeSource.persistentVolumeClaim.claimName
+            first = self._claims.get(namespace, name)
+            if name in unlisted and first is not None and volume.name in sources:
+                source = sources[volume.name]
+                if claim := replica_claim(first, ordinal, source.claimName, existing):
+                    found.append((source, claim))
+        return found
+
     async def create(self, owner: apps.StatefulSet, pod: core.Pod) -> None:
-        """Creates the claims that a pod lacks. Raises ApiError if one cannot be created."""
-        for template in owner.spec.volumeClaimTemplates:
-            name = claim_name(template, pod.metadata.name)
+        """Creates the claims that a pod lacks, and names them in a new pod. Raises: ApiError."""
+        claims = [new_claim(owner, each, pod.metadata.name) for each in owner.spec.volumeClaimTemplates]
+        for source, claim in self._unlisted_claims(owner, pod):
+            if not pod.metadata.uid:
+                source.claimName = claim.metadata.name
+            claims.append(claim)
+        for claim in claims:
+            name = claim.metadata.name
             if self._claims.get(owner.metadata.namespace, name) is not None:
                 continue
             try:
-                await self._writes.create(key_of(owner), new_claim(owner, template, pod.metadata.name))
+                await self._writes.create(key_of(owner), claim)
             except ApiError as error:
                 if not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
                     where = f"for Pod {pod.metadata.name} in StatefulSet {owner.metadata.name}"

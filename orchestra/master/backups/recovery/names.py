@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.compose.conversion.data.volume_names import IDENTITY, VOLUME_NAME
+from orchestra.compose.conversion.data.volume_names import VOLUME_NAME
 from orchestra.compose.conversion.labels import PROJECT_LABEL, SERVICE_LABEL, containers_of, label_value
 from orchestra.master.backups.folder_plan import pod_of
 from orchestra.master.backups.ledger.entries import is_stopped
@@ -19,7 +19,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.volumes.backups import DataSource
 from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized
 from orchestra.objects.volumes.inventory import WORKLOAD_KINDS, data_sources
-from orchestra.objects.workloads.replica_claims import replica_claims_of
+from orchestra.objects.workloads.replica_claims import IDENTITY, replica_claims_of, replica_number
 from orchestra.pb import apps, core
 
 VOLUME: Final = "volume"
@@ -75,6 +75,8 @@ class Contents:
 
 
 Subjects = dict[Subject, Contents]
+# By namespace and name.
+_Claims = Mapping[tuple[str, str], ApiObject]
 
 
 def subjects_of(objects: Objects) -> Subjects:
@@ -101,7 +103,7 @@ def subjects_of(objects: Objects) -> Subjects:
     for workload in _workloads(objects):
         metadata = workload.metadata
         subject = Subject(kinds.kind_of(workload).singular, metadata.namespace, metadata.name)
-        contents = found[subject] = _contents_of(workload, by_namespace[metadata.namespace])
+        contents = found[subject] = _contents_of(workload, by_namespace[metadata.namespace], claims)
         contents.workloads.add(subject)
         _add_to_groups(found, metadata.namespace, pod_of(workload).metadata.labels, contents)
     return dict(found)
@@ -143,7 +145,7 @@ def _workloads(objects: Objects) -> Iterator[ApiObject]:
                 yield each
 
 
-def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents:
+def _contents_of(workload: ApiObject, sources: Sequence[DataSource], claims: _Claims) -> Contents:
     """`sources` are those of its namespace. A claim that is not among them may be in a backup."""
     pod = pod_of(workload)
     namespace = pod.metadata.namespace
@@ -151,7 +153,7 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents
     contents = Contents(sorted(services or filter(None, [pod.metadata.labels.get(SERVICE_LABEL)])))
     # A claim of a host path is saved as a folder.
     of_claim = {each.title: name_of(each.saved) for each in sources if each.folder and each.folder.is_volume}
-    for volume_name, claim in _claims_of(workload, pod, sources):
+    for volume_name, claim in _claims_of(workload, pod, sources, claims):
         source = of_claim.get(claim, SourceName(namespace, claim))
         contents.sources[source] |= _mounts(pod, volume_name, "")
     for volume in pod.spec.volumes:
@@ -179,13 +181,19 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource]) -> Contents
 
 
 def _claims_of(
-    workload: ApiObject, pod: core.Pod, sources: Sequence[DataSource]
+    workload: ApiObject, pod: core.Pod, sources: Sequence[DataSource], claims: _Claims
 ) -> Iterator[tuple[str, str]]:
     """Yields the names of a workload's volumes, each with a claim."""
+    namespace = workload.metadata.namespace
     of_other_replicas = replica_claims_of(workload.metadata)
     for volume in pod.spec.volumes:
         if claim := volumes.claim_name(pod, volume):
-            yield from ((volume.name, each) for each in (claim, *of_other_replicas.get(claim, ())))
+            names = {claim, *of_other_replicas.get(claim, ())}
+            if claim in of_other_replicas and (original := claims.get((namespace, claim))):
+                # `orchestra scale` adds claims that the workload does not list.
+                neighbors = (each for key, each in claims.items() if key[0] == namespace)
+                names.update(each.metadata.name for each in neighbors if replica_number(each, original))
+            yield from ((volume.name, each) for each in sorted(names))
     if isinstance(workload, apps.StatefulSet):
         first = workload.spec.ordinals.start
         for template in (each.metadata.name for each in workload.spec.volumeClaimTemplates):

@@ -5,10 +5,13 @@ import pytest
 from orchestra.compose import anonymous_volumes
 from orchestra.compose.conversion import ImageFacts, plan_down, plan_update
 from orchestra.control.controllers.batch.plans.job_pods import new_pod
+from orchestra.control.controllers.workloads.plans.stateful_set_claims import replica_claim
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import claim_names
 from orchestra.objects.workloads.replica_claims import use_own_claims
 from orchestra.pb import core
 from tests.unit.compose.conversion.converting import Converted, run, service
+from tests.unit.store.samples import sample
 
 FACTS = {"app": ImageFacts(volumes=["/data"])}
 
@@ -77,3 +80,36 @@ def test_a_new_version_of_an_image_may_add_a_volume() -> None:
     new = run("services: {app: {image: 'app:2', restart: always}}", after=old, images=facts)
     assert new.mounts("app") == {"/data": "claim app-data"}
     assert not plan_update(new.conversion, old.stored).conflicts
+
+
+@pytest.mark.parametrize("volume", ["", ", volumes: [/data]"])
+@pytest.mark.parametrize("before", ["deploy: {mode: global}", "restart: always"])
+def test_an_update_of_a_global_service_needs_new_volumes(before: str, volume: str) -> None:
+    old = run(service(before + volume), images=FACTS)
+    same = run(service(before + volume), images=FACTS, after=old)
+    assert same.workload("app") == old.workload("app")
+    assert not plan_update(same.conversion, old.stored).conflicts
+    changed = service("deploy: {mode: global}, command: new" + volume)
+    [conflict] = plan_update(run(changed, images=FACTS, after=old).conversion, old.stored).conflicts
+    assert "would erase /data of the service app" in conflict
+    renewed = run(changed, images=FACTS, after=old, renewed_services=["app"])
+    assert not plan_update(renewed.conversion, old.stored).conflicts
+
+
+def test_a_global_service_that_runs_only_on_one_node_has_claims() -> None:
+    result = run(service("deploy: {mode: global}, restart: on-failure"), images=FACTS)
+    assert result.mounts("app") == {"/data": "claim app-data"}
+
+
+@pytest.mark.parametrize("is_name_taken", [False, True])
+def test_up_takes_over_the_claim_that_scaling_has_added(is_name_taken: bool) -> None:
+    one = run(service("restart: always"), images=FACTS)
+    first = one.all("PersistentVolumeClaim")["app-data"]
+    others = [sample(PERSISTENT_VOLUME_CLAIM, "app-data-2")] if is_name_taken else []
+    added = replica_claim(first, 1, "app-data-2", [first, *others])
+    assert added is not None
+    assert (added.metadata.name != "app-data-2") == is_name_taken
+    two = run(service("restart: always, scale: 2"), images=FACTS, after=[*one.stored, added])
+    assert claims_of_replica(two, 1) == [added.metadata.name]
+    assert two.all("PersistentVolumeClaim")[added.metadata.name] == added
+    assert not plan_down("shop", "shop", [*one.stored, added], services=["app"], volumes=True).kept_claims

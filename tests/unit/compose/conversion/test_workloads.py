@@ -76,6 +76,13 @@ def test_only_an_explicit_no_keeps_an_interrupted_service_from_starting_again(ke
     assert jobs.runs_once(run(service(keys)).workload("app")) == runs_once
 
 
+@pytest.mark.parametrize("restart", ["always", "on-failure"])
+def test_a_service_that_runs_once_cannot_share_a_pod_that_is_replaced(restart: str) -> None:
+    text = "services: {vpn: {image: a, restart: %s}, app: {image: b, network_mode: 'service:vpn', %s}}"
+    assert "app shares a pod with vpn" in run(text % (restart, "restart: 'no'"), may_fail=True).notes("error")
+    assert not run(text % (restart, "")).notes("error")
+
+
 @pytest.mark.parametrize(("class_name", "is_pinned"), [("local", True), ("replicated", False)])
 def test_a_service_without_restart_is_fenced_by_the_class_of_its_volume(class_name, is_pinned) -> None:
     text = "{services: {app: {image: db, volumes: ['data:/data']}}, volumes: {data: {}}}"

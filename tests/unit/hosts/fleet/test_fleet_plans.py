@@ -143,3 +143,10 @@ def test_a_host_that_is_named_by_a_word_keeps_its_settings():
 )
 def test_an_address_counts_as_lost_only_if_that_is_certain(address, own, lacks):
     assert MachineFacts(addresses=frozenset(own)).lacks_address(address) == lacks
+
+
+def test_a_reboot_needs_all_masters_upgraded():
+    releases = {"pi1": "0.8.0.dev0-1a2b", "pi2": "0.8.0-1a2b.3c4d"}
+    assert not plans.why_no_external_reboot(releases)
+    why = plans.why_no_external_reboot({**releases, "pi3": "0.7.0-5e6f.3c4d"})
+    assert "pi3 still runs 0.7.0-5e6f.3c4d: run `orchestra fleet upgrade` first" in why

@@ -7,7 +7,12 @@ all its owners are gone.
 Source: Kubernetes' pkg/controller/statefulset/stateful_set_utils.go.
 """
 
+from collections.abc import Sequence
+from itertools import count
+
 from orchestra.control.controllers.plans.ownership import controller_reference
+from orchestra.objects.volumes import UNLIMITED_SIZE, backups
+from orchestra.objects.workloads import replica_claims
 from orchestra.objects.workloads.stateful_sets import claim_name, ordinals_of, split_ordinal
 from orchestra.pb import apps, core, meta, storage
 
@@ -26,6 +31,42 @@ def new_claim(owner: apps.StatefulSet, template: VolumeClaim, pod_name: str) -> 
     claim = VolumeClaim(metadata=metadata, spec=template.spec)
     if owner.spec.persistentVolumeClaimRetentionPolicy.whenDeleted == "Delete":
         claim.metadata.ownerReferences.append(controller_reference(owner))
+    return claim
+
+
+def replica_claim(
+    first: VolumeClaim, ordinal: int, wanted_name: str, existing: Sequence[VolumeClaim]
+) -> VolumeClaim | None:
+    """Returns a replica's counterpart of the first replica's claim: one of `existing`, or a new one.
+
+    Returns None if `first` holds no anonymous volume of a Compose service.
+    """
+    volume = replica_claims.anonymous_volume_of(first)
+    if volume is None:
+        return None
+    for claim in existing:
+        if replica_claims.replica_number(claim, first) == ordinal + 1:
+            return claim
+    taken = {each.metadata.name for each in existing}
+    names = (f"{wanted_name}-{attempt}" if attempt else wanted_name for attempt in count())
+    claim = VolumeClaim()
+    metadata = claim.metadata
+    metadata.namespace = first.metadata.namespace
+    metadata.name = next(name for name in names if name not in taken)
+    metadata.labels.update(first.metadata.labels)
+    # The other annotations, and the rest of the spec, are about the first replica's data.
+    for key in first.metadata.annotations.keys() & {
+        replica_claims.FROM_IMAGE,
+        UNLIMITED_SIZE,
+        backups.EXCLUDE,
+    }:
+        metadata.annotations[key] = first.metadata.annotations[key]
+    metadata.annotations[replica_claims.IDENTITY] = volume._replace(number=ordinal + 1).identity
+    metadata.annotations[replica_claims.LEFT_BY_DOWN] = "true"
+    claim.spec.accessModes.extend(first.spec.accessModes)
+    claim.spec.resources.CopyFrom(first.spec.resources)
+    if first.spec.storageClassName:
+        claim.spec.storageClassName = first.spec.storageClassName
     return claim
 
 

@@ -1,5 +1,6 @@
 """StatefulSets on a small cluster: their rules, their claims, and names that are taken."""
 
+from functools import partial
 from typing import Any
 
 import pytest
@@ -15,7 +16,9 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.pods.fencing import AT_MOST_ONE
-from orchestra.pb import apps, meta
+from orchestra.objects.volumes import claim_names
+from orchestra.objects.workloads.replica_claims import IDENTITY, REPLICA_CLAIMS
+from orchestra.pb import apps, meta, storage
 from tests.unit.control.controllers.cluster import World
 from tests.unit.store.samples import sample
 
@@ -158,3 +161,26 @@ async def test_what_cannot_change(world: World) -> None:
 async def test_a_bad_spec_is_refused(world: World, spec: dict[str, Any], problem: str) -> None:
     with pytest.raises(Invalid, match=problem):
         await world.objects.create(database(**spec))
+
+
+async def test_an_added_replica_of_a_compose_service_gets_and_keeps_its_own_claim(world: World) -> None:
+    async def claim_of_second() -> storage.PersistentVolumeClaim:
+        for replicas in (1, 2):
+            scale = partial(lambda count, s: setattr(s.spec, "replicas", count), replicas)
+            await world.objects.mutate(STATEFUL_SET, "default", "db", scale)
+            await has_pods(world, replicas)
+        (name,) = claim_names(await world.objects.get(POD, "default", "db-1"))
+        return await world.objects.get(PERSISTENT_VOLUME_CLAIM, "default", name)
+
+    for name, identity in (("data", "anonymous:db:/data"), ("data-2", "volume:data-2")):
+        claim = sample(PERSISTENT_VOLUME_CLAIM, name)
+        claim.metadata.annotations[IDENTITY] = identity
+        await world.objects.create(claim)
+    service = sample(STATEFUL_SET, "db")
+    service.metadata.annotations[REPLICA_CLAIMS] = '{"data": []}'
+    service.spec.template.spec.volumes.add(name="data").volumeSource.persistentVolumeClaim.claimName = "data"
+    await world.objects.create(service)
+    added = await claim_of_second()
+    assert added.metadata.annotations[IDENTITY] == "anonymous:db:2:/data"
+    await world.objects.delete(PERSISTENT_VOLUME_CLAIM, "default", "data-2")
+    assert (await claim_of_second()).metadata.uid == added.metadata.uid
