@@ -121,7 +121,13 @@ class AgentShutdown:
         # Ask the service manager for more time before it kills this process. Even if moving the pods uses up
         # all of `seconds`, the critical pods still get `critical_s` afterwards.
         notify.extend_stop_timeout(seconds + critical_s)
-        has_move_begun = await node_shutdown.move_pods(self.session, self.registry, seconds, critical_s)
+        reboots = not await node_shutdown.is_switching_off()
+        staying = node_shutdown.staying_pods(
+            self.registry.pods(), self.volumes.volumes.values(), self.settings.name, reboots=reboots
+        )
+        has_move_begun = await node_shutdown.move_pods(
+            self.session, self.registry, staying, seconds, critical_s
+        )
         left_s = seconds - critical_s - (loop.time() - began)
         # Wait for a final copy of each replicated volume whose pods have stopped, so that their replacements
         # start without losing data.
@@ -129,10 +135,13 @@ class AgentShutdown:
             self.session, self.registry, self.volumes, self.settings.name, left_s
         )
         await self._flush()
-        # If the master has not begun to move the pods, it is asked to wait RESTART_SECONDS before it replaces
-        # them. Pods that no other node can take start here again after the reboot.
-        await self.session.say_goodbye(restarting_s=0 if has_move_begun else RESTART_SECONDS)
+        # Unless the agent says that it returns, the master deletes the remaining pods at once.
+        await self.session.say_goodbye(restarting_s=0 if has_move_begun and not staying else RESTART_SECONDS)
         self.close()
+        if staying:
+            # The pods that have moved must not have used up the time of those that stay.
+            began = loop.time()
+            notify.extend_stop_timeout(seconds + critical_s)
         grace_s = max(seconds - critical_s - (loop.time() - began), 0)
         # The other pods have the same deadline, so a slow pod with a CSI volume must not delay their signals.
         stopping_others = asyncio.create_task(self.registry.stop_all(grace_s, self._may_stop_early))

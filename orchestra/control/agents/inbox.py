@@ -195,7 +195,8 @@ class Inbox:
         critical_ns = min(max(leaving.critical_seconds, 0), seconds) * NS_PER_SECOND
         log.info("machine shuts down", node=node, within_s=seconds)
         ends_ns = self.clock.monotonic_ns() + seconds * NS_PER_SECOND
-        self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns))
+        staying = frozenset(leaving.staying_pods)
+        self.liveness.shutting_down(node, ShutdownDeadlines(ends_ns - critical_ns, ends_ns, staying))
 
     def _applied(self, session: AgentSession, endpoints_version: int) -> None:
         """Handles an agent's acknowledgement of updates.

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.pods.managers.node_shutdown import is_shutting_down
+from orchestra_agent.pods.managers.node_shutdown import is_shutting_down, is_switching_off
 
 
 @pytest.fixture
@@ -52,3 +52,10 @@ async def test_runlevel(programs: Path, tmp_path: Path, says: str, expected: boo
     assert not await is_shutting_down(tmp_path / "none", ())
     _program(programs, "runlevel", says)
     assert await is_shutting_down(tmp_path / "none", ()) is expected
+
+
+@pytest.mark.parametrize(("target", "level"), [("poweroff", "0"), ("halt", "0"), ("reboot", "6"), ("", "")])
+async def test_switching_off(programs: Path, tmp_path: Path, target: str, level: str) -> None:
+    _program(programs, "systemctl", f"71 {target}.target start waiting")
+    _program(programs, "runlevel", f"2 {level}")
+    assert await is_switching_off(tmp_path) == await is_switching_off(tmp_path / "none") == (level == "0")

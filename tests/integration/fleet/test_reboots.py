@@ -16,6 +16,25 @@ pytestmark = needs_pod_network
 
 PROGRAM = Path(sys.executable).with_name("orchestra")
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
+# Counts its starts in a file of the container, and in an emptyDir.
+COUNTER = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: counter, namespace: kube-public}
+spec:
+  selector: {matchLabels: {app: counter}}
+  template:
+    metadata:
+      labels: {app: counter}
+      annotations: {orchestra.dev/docker-options: '{"main": {}}'}
+    spec:
+      terminationGracePeriodSeconds: 1
+      volumes: [{name: scratch, emptyDir: {}}]
+      containers:
+      - name: main
+        command: [sh, -c, 'echo a >>/own; echo b >>/scratch/file; echo $(cat /own /scratch/file); exec sleep 1000']
+        volumeMounts: [{name: scratch, mountPath: /scratch}]
+"""
 
 
 def start(machines: Machines, name: str, role: str, flags: str) -> None:
@@ -36,6 +55,9 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
     async def places() -> list[str]:
         return sorted((await typed("get pods -o jsonpath={.items[*].spec.nodeName}")).split())
 
+    async def until_counted(starts: str) -> None:
+        await until(lambda: typed("logs -n kube-public deployment/counter", None), f"{starts}\n".__eq__)
+
     with Machines(tmp_path, 2) as machines:
         server = f"{machines.address('pi1')}:7070"
         start(machines, "pi1", "master", f"--insecure --listen {server} {PATIENT}")
@@ -45,6 +67,9 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
             await until(lambda: typed("get nodes", None), lambda shown: shown.count(" Ready ") >= 2)
             await typed("create deployment web --replicas 2 -- sleep 1000")
             await typed("rollout status deployment/web")
+            (tmp_path / "counter.yaml").write_text(COUNTER)
+            await typed(f"apply -f {tmp_path}/counter.yaml")
+            await until_counted("a b")
 
             assert "failed: cannot run /opt/restart" in await typed("node reboot pi1", 1)
             assert await typed("node reboot pi1 --cancel") == "node/pi1 reboot cancelled\n"
@@ -55,6 +80,8 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
             assert (await typed("node reboot --all")).endswith("node/pi2 rebooted\n")
             assert not boots & {machines.run(name, BOOT_ID) for name in machines.names}
             assert (await typed("node status")).count(" Done ") == 2
+            await until_counted("a a b b")
+            await typed("delete -n kube-public deployment counter")
 
             assert "to pi2: pi1 has 2 of 2 replicas (dry run)" in await typed("rebalance --dry-run")
             assert await places() == ["pi1", "pi1"]

@@ -48,9 +48,8 @@ class AgentOutbox:
         self._node: wire.NodeReport | None = None
         self._disks: wire.DiskReport | None = None
         self._volumes_in_use: wire.VolumesInUse | None = None
-        # During a shutdown of the machine: its deadline by the event loop's clock, and how many of the
-        # seconds until then are reserved for critical pods.
-        self._shutdown: tuple[float, float] | None = None
+        # During a shutdown of the machine: its deadline by the event loop's clock, and the announcement.
+        self._shutdown: tuple[float, wire.Leaving] | None = None
         self._shutdown_sent = False
         # The newest encoded report of the proxy. Every new stream sends it again.
         self._proxy: bytes | None = None
@@ -195,13 +194,14 @@ class AgentOutbox:
         self._idle.append(wire.IdleReport(id=query, idle_ms=idle_ms))
         self._changed.set()
 
-    def announce_shutdown(self, seconds: float, critical_seconds: float) -> None:
+    def announce_shutdown(self, seconds: float, critical_seconds: float, staying: Iterable[str] = ()) -> None:
         """Tells the master that the machine is shutting down, and how much time its pods have to stop.
 
         The last `critical_seconds` of the `seconds` are reserved for critical pods. The message is repeated
         on every later stream: a leader on this machine shuts down too, and the next leader must be told.
         """
-        self._shutdown = asyncio.get_running_loop().time() + seconds, critical_seconds
+        leaving = wire.Leaving(critical_seconds=int(critical_seconds), staying_pods=staying)
+        self._shutdown = asyncio.get_running_loop().time() + seconds, leaving
         self._shutdown_sent = False
         self._changed.set()
 
@@ -237,9 +237,8 @@ class AgentOutbox:
         while self._idle:
             await write(wire.AgentMessage(idle_report=self._idle.popleft()))
         if self._shutdown is not None and not self._shutdown_sent:
-            deadline, critical_s = self._shutdown
-            left_s = max(0, round(deadline - asyncio.get_running_loop().time()))
-            leaving = wire.Leaving(seconds=left_s, critical_seconds=int(critical_s))
+            deadline, leaving = self._shutdown
+            leaving.seconds = max(0, round(deadline - asyncio.get_running_loop().time()))
             await write(wire.AgentMessage(leaving=leaving))
             self._shutdown_sent = True
         node, self._node = self._node, None

@@ -2,13 +2,15 @@
 
 The agent receives the same signal when it is restarted and when its machine shuts down, so it asks the init
 system which case it is. Unlike a kubelet, it first has its pods "moved": the leader deletes them and replaces
-them elsewhere. A pod is critical if it has the priority of system-cluster-critical or a higher one.
+them elsewhere. Pods that would lose files that way may stay. A pod is critical if it has the priority of
+system-cluster-critical or a higher one.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,10 +18,12 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import is_static
 from orchestra_agent.masters.session.master_session import MasterSession
+from orchestra_agent.pod_model.lifecycle.states import Stage
 from orchestra_agent.pods.registry import PodRegistry
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 if TYPE_CHECKING:
+    from orchestra.pb import core, storage
     from orchestra_agent.pods.worker import PodWorker
 
 log = get_logger("agent")
@@ -50,6 +54,14 @@ async def is_shutting_down(systemd: Path = _SYSTEMD, openrc: tuple[Path, ...] = 
     return (await _output("runlevel"))[1:] in (["0"], ["6"])
 
 
+async def is_switching_off(systemd: Path = _SYSTEMD) -> bool:
+    """Whether a machine that shuts down is known not to reboot."""
+    if systemd.exists():
+        jobs = await _output("systemctl", "list-jobs", "--no-legend")
+        return "poweroff.target" in jobs or "halt.target" in jobs
+    return (await _output("runlevel"))[1:] == ["0"]
+
+
 async def _output(*command: str) -> list[str]:
     """Runs a command and returns the words that it prints, or none if it does not exist or times out."""
     try:
@@ -72,8 +84,39 @@ async def _output(*command: str) -> list[str]:
     return output.decode(errors="replace").split()
 
 
-def _is_movable(worker: PodWorker) -> bool:
-    return not is_static(worker.pod)
+def staying_pods(
+    pods: Iterable[core.Pod], all_volumes: Iterable[storage.PersistentVolume], node: str, *, reboots: bool
+) -> set[str]:
+    """Returns the uids of the pods that stay on the node, to keep their files.
+
+    These are the pods that would lose files and cannot move, and in a reboot also those that could move. But
+    nobody promises that the machine returns, so no pod stays whose volume or lease is meant to fail over.
+    """
+    from orchestra.objects import volumes
+    from orchestra.objects.pods.fencing import is_pinned, needs_lease, needs_long_lease
+    from orchestra.objects.pods.isolation import DOCKER_OPTIONS, RESUMES
+    from orchestra.objects.volumes.failover_readiness import REPLICA_STATE, claim_of
+    from orchestra.objects.workloads.replacements import owner_of, would_lose_files
+
+    # By claim, for the volumes on this node.
+    has_copy = {
+        claim_of(each): volumes.is_mirrored(each) or REPLICA_STATE in each.metadata.annotations
+        for each in all_volumes
+        if volumes.node_of(each) == node
+    }
+
+    def stays(pod: core.Pod) -> bool:
+        claims = has_copy.keys() & {(pod.metadata.namespace, name) for name in volumes.claim_names(pod)}
+        if claims:
+            return not all(has_copy[each] for each in claims)
+        owner = owner_of(pod)
+        if owner is None or owner.kind == "DaemonSet" or (is_pinned(pod) and not needs_long_lease(pod)):
+            return True
+        annotations = pod.metadata.annotations
+        runs_once = owner.kind == "Job" and DOCKER_OPTIONS in annotations and RESUMES not in annotations
+        return runs_once or (reboots and not needs_lease(pod))
+
+    return {pod.metadata.uid for pod in pods if would_lose_files(pod) and stays(pod)}
 
 
 def _has_move_begun(registry: PodRegistry) -> bool:
@@ -82,35 +125,44 @@ def _has_move_begun(registry: PodRegistry) -> bool:
 
 
 async def move_pods(
-    session: MasterSession, registry: PodRegistry, seconds: float, critical_seconds: float
+    session: MasterSession,
+    registry: PodRegistry,
+    staying: Collection[str],
+    seconds: float,
+    critical_seconds: float,
 ) -> bool:
-    """Asks the master to move the pods to other nodes, and waits up to `seconds` until they are gone.
+    """Asks the master to move the pods that are not `staying`, and waits up to `seconds` until they are gone.
 
     Returns whether the master has begun to move them. `critical_seconds` is the part of `seconds` that is
     reserved for critical pods, which stop last.
     """
-    if not session.connected or not any(map(_is_movable, registry)):
+
+    def is_movable(worker: PodWorker) -> bool:
+        has_finished = worker.state.stage is Stage.CLOSED and not worker.state.deleted
+        return not (has_finished or is_static(worker.pod) or worker.uid in staying)
+
+    if not session.connected or not (staying or any(map(is_movable, registry))):
         return False
     loop = asyncio.get_running_loop()
     deadline = loop.time() + seconds
     # If this changes, the agent has reconnected, possibly to a new leader.
     session_count = session.registration.sessions
     # This message is the request to move the pods.
-    session.outbox.announce_shutdown(seconds, critical_seconds)
+    session.outbox.announce_shutdown(seconds, critical_seconds, staying)
     log.info("the machine shuts down: moving its pods", pods=len(registry), seconds=seconds)
-    if await registry.wait_until_gone(_is_movable, min(_MOVE_START_TIMEOUT_S, seconds)):
+    if await registry.wait_until_gone(is_movable, min(_MOVE_START_TIMEOUT_S, seconds)):
         return True
     # If the session has broken, the leader may have shut down too. Give another master time to take over.
     if (
         not _has_move_begun(registry)
         and session.has_other_masters
         and (not session.connected or session.registration.sessions != session_count)
-        and await registry.wait_until_gone(_is_movable, min(_NEW_LEADER_TIMEOUT_S, deadline - loop.time()))
+        and await registry.wait_until_gone(is_movable, min(_NEW_LEADER_TIMEOUT_S, deadline - loop.time()))
     ):
         return True
     if not _has_move_begun(registry):
         return False
-    await registry.wait_until_gone(_is_movable, deadline - loop.time())
+    await registry.wait_until_gone(is_movable, deadline - loop.time())
     return True
 
 

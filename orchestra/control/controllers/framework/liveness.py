@@ -119,6 +119,10 @@ class Liveness:
         if previous is not None and previous.connected:
             self._set(replace(previous, shutdown=shutdown, is_leaving=True))
 
+    def has_staying_node(self) -> bool:
+        """Whether any node is connected, and is not shutting down."""
+        return any(each.connected and each.shutdown is None for each in self._states.values())
+
     def mark_leaving(self, node: str, *, stops_pods: bool = False, returns_long_lease: bool = False) -> None:
         """Records that a connected agent is about to end its session on purpose."""
         previous = self._states.get(node)
@@ -165,6 +169,9 @@ class Liveness:
             or (instance is not None and instance != previous.instance)
         ):
             return
+        if previous.shutdown is not None and self.has_staying_node():
+            # The pods that it has kept are about to stop, so other nodes have to serve in their place.
+            restarting_seconds = None
         until_ns = None if restarting_seconds is None else now_ns + restarting_seconds * NS_PER_SECOND
         self._set(
             replace(previous, connected=False, since_ns=now_ns, restarting_until_ns=until_ns, shutdown=None)

@@ -206,10 +206,7 @@ class NodeLifecycleReconciler:
         connection_state = self._liveness.state(name)
         if connection_state is None or connection_state.shutdown is None:
             return None
-        has_other_node = any(
-            each.connected and each.shutdown is None for each in self._liveness.nodes().values()
-        )
-        return connection_state.shutdown if has_other_node else None
+        return connection_state.shutdown if self._liveness.has_staying_node() else None
 
     def _update_taints_seen(self, node: core.Node, now_ns: int) -> dict[tuple[str, str], int]:
         before = self._taints_seen_ns.get(node.metadata.name, {})

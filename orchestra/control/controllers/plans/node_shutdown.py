@@ -26,6 +26,8 @@ class ShutdownDeadlines:
     critical_at_ns: int
     # When the machine will be down.
     ends_ns: int
+    # The uids of the pods that the agent stops itself, and starts again after the boot.
+    staying: frozenset[str] = frozenset()
 
 
 def pods_to_evict(
@@ -37,6 +39,7 @@ def pods_to_evict(
     pods are skipped, because the node's agent stops static pods itself.
     """
     unfinished = [pod for pod in pods if not is_finished(pod) and not mirrored_hash(pod)]
+    unfinished = [pod for pod in unfinished if pod.metadata.uid not in deadlines.staying]
     ordinary = [pod for pod in unfinished if not is_critical(pod)]
     due = ordinary
     until_ns = deadlines.critical_at_ns

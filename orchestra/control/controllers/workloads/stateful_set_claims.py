@@ -103,7 +103,7 @@ class StatefulSetClaims:
         unlisted = {first for first, others in listed.items() if len(others) < ordinal}
         if not unlisted:
             return []
-        existing = self._claims.by_index(BY_NAMESPACE, namespace)
+        existing = [each for each in self._claims.list() if each.metadata.namespace == namespace]
         sources = {each.name: each.volumeSource.persistentVolumeClaim for each in pod.spec.volumes}
         found = []
         for volume in owner.spec.template.spec.volumes:

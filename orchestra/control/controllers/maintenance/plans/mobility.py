@@ -14,7 +14,6 @@ from orchestra.control.controllers.storage.plans.copies import handovers
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.objects import volumes
 from orchestra.objects.kinds import name_of
-from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import host_paths, mirrors
 from orchestra.objects.volumes.folders import is_system_path
@@ -29,15 +28,6 @@ def application_of(cluster: ClusterObserved, pod: core.Pod) -> str:
     workload = cluster.workload(controller_uid(pod))
     owner = (workload and owner_of(workload.owner)) or owner_of(pod)
     return f"{owner.kind.lower()} {owner.namespace}/{owner.name}" if owner else f"pod {name_of(pod)}"
-
-
-def would_lose_files(pod: core.Pod) -> bool:
-    """Whether a pod has files that outlast a reboot of its node, but that its replacement would lack."""
-    sources = [each.volumeSource for each in pod.spec.volumes]
-    return DOCKER_OPTIONS in pod.metadata.annotations or any(
-        each.HasField("ephemeral") or (each.HasField("emptyDir") and not each.emptyDir.medium)
-        for each in sources
-    )
 
 
 def why_not_replaced(cluster: ClusterObserved, pod: core.Pod) -> str:

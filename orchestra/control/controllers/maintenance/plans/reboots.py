@@ -34,7 +34,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import is_healthy, selected_pods
 from orchestra.objects.volumes import is_mirrored, mirror_readiness
-from orchestra.objects.workloads.replacements import Workload, is_daemon
+from orchestra.objects.workloads.replacements import Workload, is_daemon, would_lose_files
 from orchestra.pb import core
 from orchestra.pb.drains_v1_pb2 import DrainState
 
@@ -116,11 +116,7 @@ def _staying_pods(cluster: ClusterObserved, pods: Sequence[core.Pod]) -> list[co
     """Returns the pods that cannot move or would lose files, and those that a volume ties to one of them."""
     running = [pod for pod in pods if not is_deleting(pod)]
     # A mirrored volume would fail over during the boot anyway, and take its pods along.
-    uids = {
-        pod.metadata.uid
-        for pod in running
-        if mobility.would_lose_files(pod) and not _has_mirror(cluster, pod)
-    }
+    uids = {pod.metadata.uid for pod in running if would_lose_files(pod) and not _has_mirror(cluster, pod)}
     uids.update(mobility.immovable_pods(cluster, [pod for pod in running if pod.metadata.uid not in uids]))
     for claim in {claim for pod in running if pod.metadata.uid in uids for claim in lasting_claims(pod)}:
         volume = cluster.volume_of(claim)

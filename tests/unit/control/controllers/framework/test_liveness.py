@@ -1,5 +1,7 @@
 """The states of agents' connections."""
 
+import pytest
+
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
@@ -82,3 +84,15 @@ def test_a_machine_that_shuts_down_counts_until_its_agent_disconnects() -> None:
     state = liveness.state("n1")
     assert state is not None
     assert (state.shutdown, state.suspect_since_ns()) == (None, 200)
+
+
+@pytest.mark.parametrize("has_other_node", [False, True])
+def test_a_machine_that_reboots_is_waited_for_only_if_no_other_node_can_serve(has_other_node: bool) -> None:
+    liveness = Liveness()
+    for node in ("n1", "n2") if has_other_node else ("n1",):
+        liveness.connected(node, "a", 0)
+    liveness.shutting_down("n1", ShutdownDeadlines(1, 2))
+    liveness.disconnected("n1", 60, 200)
+    state = liveness.state("n1")
+    assert state is not None
+    assert (state.suspect_since_ns() == 200) == has_other_node
