@@ -69,7 +69,8 @@ async def _copies_of(
             elif source.HasField("configMap"):
                 name = source.configMap.localObjectReference.name
                 found.append(await deployed.client.get(CONFIG_MAP, deployed.namespace, name))
-    return [each for each in found if COPY_OF in each.metadata.annotations]
+    # A copy may be mounted more than once.
+    return list({each.metadata.uid: each for each in found if COPY_OF in each.metadata.annotations}.values())
 
 
 async def _replace(
