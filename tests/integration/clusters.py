@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 from orchestra.client import Client
@@ -49,3 +50,11 @@ async def until_objects(
     __tracebackhide__ = True
     async with Wait(holds, kind.resource) as wait:
         await watch_objects_until(client, kind, namespace, wait.is_over, None)
+
+
+def write_init_programs(going: Path) -> None:
+    """Writes programs beside `going`, which tell an agent that its machine reboots while that file exists."""
+    for name, yes, no in (("systemctl", "stopping", "running"), ("runlevel", "N 6", "N 2")):
+        program = going.with_name(name)
+        program.write_text(f"#!/bin/sh\n[ -e '{going}' ] && echo '{yes}' || echo '{no}'\n")
+        program.chmod(0o755)

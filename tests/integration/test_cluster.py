@@ -22,7 +22,7 @@ from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
 from scripts.harness.load import Load, ask
 from scripts.harness.tour import until_old_pods_are_gone
-from tests.integration.clusters import PATIENT, cluster_of, quiet, until_objects
+from tests.integration.clusters import PATIENT, cluster_of, quiet, until_objects, write_init_programs
 from tests.integration.examples import EXAMPLES, apply
 from tests.integration.machine import comm
 from tests.needs import needs_root
@@ -159,10 +159,7 @@ async def test_an_agent_that_is_killed_and_comes_back_costs_no_pod() -> None:
 def init_says(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A file: while it is there, the machine's init system says that the machine goes down."""
     going = tmp_path / "going down"
-    for name, yes, no in (("systemctl", "stopping", "running"), ("runlevel", "N 6", "N 2")):
-        program = tmp_path / name
-        program.write_text(f"#!/bin/sh\n[ -e '{going}' ] && echo '{yes}' || echo '{no}'\n")
-        program.chmod(0o755)
+    write_init_programs(going)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     return going
 

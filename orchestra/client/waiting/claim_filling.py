@@ -103,7 +103,7 @@ async def fill(
     await claim.update_record(_drop_abandoned_snapshots)
     restored = await claim.client.get(PERSISTENT_VOLUME_CLAIM, claim.namespace, claim.name)
     if volumes.why_awaits_data(restored):
-        await annotate(claim, {volumes.RESTORING: next_state})
+        await annotate(claim, {volumes.RESTORING: next_state, volumes.FIRST_COPY: None})
     # The controller gives this name to the snapshot with the data that it has replaced.
     previous = f"before-restore-{task.id}"
     if was_unused:

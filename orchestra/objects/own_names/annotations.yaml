@@ -1104,6 +1104,11 @@ sections:
       by: "`orchestra compose`"
       means: Identifies the volume or bind mount of the Compose file for which the claim stands.
       see: reference/compose.md#volumes
+    orchestra.dev/compose-first-copy:
+      where: annotation of a PersistentVolumeClaim
+      by: "`orchestra compose migrate` and `up`"
+      means: The copy into this new claim is unfinished, so repeating the command replaces the claim.
+      see: getting-started/from-compose.md#moving-over-from-docker
     orchestra.dev/compose-copied-from:
       where: annotation of a PersistentVolumeClaim
       by: "`orchestra compose migrate` and `up`"

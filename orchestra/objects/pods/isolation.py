@@ -164,3 +164,12 @@ def first_unmet_requirement(pod_requirements: tuple[str, ...], runtime: str, use
         elif (runtime and runtime != NAMESPACES) or (requirement == "privileged" and user):
             return requirement
     return ""
+
+
+def would_lose_files(pod: core.Pod) -> bool:
+    """Whether a pod has files that outlast a reboot of its node, but that its replacement would lack."""
+    sources = [each.volumeSource for each in pod.spec.volumes]
+    return DOCKER_OPTIONS in pod.metadata.annotations or any(
+        each.HasField("ephemeral") or (each.HasField("emptyDir") and not each.emptyDir.medium)
+        for each in sources
+    )

@@ -69,6 +69,8 @@ UNLIMITED_SIZE: Final = "orchestra.dev/unlimited-size"
 # value AWAITS_DATA, its volume is still empty, and no pod is scheduled or started with it.
 RESTORING: Final = "orchestra.dev/restoring"
 AWAITS_DATA: Final = "data"
+# Beside that value: the data is to come from Docker or a folder, so the claim may be replaced for a new copy.
+FIRST_COPY: Final = "orchestra.dev/compose-first-copy"
 # The label of a *mount pod*, whose container never starts. It mounts storage for a backup or a restore.
 MOUNT_POD: Final = "orchestra.dev/backup-mount"
 

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from orchestra.objects.kinds import ApiObject, name_of
-from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import is_healthy
 from orchestra.objects.temporary_replicas import is_silent_original
@@ -37,15 +36,6 @@ def is_daemon(pod: core.Pod) -> bool:
     """Whether the pod runs for a DaemonSet, which would put it on the same node again."""
     owner = owner_of(pod)
     return pod.status.phase not in FINISHED and owner is not None and owner.kind == "DaemonSet"
-
-
-def would_lose_files(pod: core.Pod) -> bool:
-    """Whether a pod has files that outlast a reboot of its node, but that its replacement would lack."""
-    sources = [each.volumeSource for each in pod.spec.volumes]
-    return DOCKER_OPTIONS in pod.metadata.annotations or any(
-        each.HasField("ephemeral") or (each.HasField("emptyDir") and not each.emptyDir.medium)
-        for each in sources
-    )
 
 
 def _unschedulable_message(pod: core.Pod) -> str:

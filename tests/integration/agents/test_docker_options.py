@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+import signal
 import socket
 
 import pytest
@@ -16,7 +18,8 @@ from orchestra_agent.runtime.launcher import clear_leftovers
 from tests.conformance.claims import claim
 from tests.conformance.place import Place, is_ready, pod, restarts, shell
 from tests.images import Link, busybox, layer, registry
-from tests.integration.clusters import cluster_of
+from tests.integration.clusters import cluster_of, write_init_programs
+from tests.integration.machine import exists
 from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS, until
 
@@ -240,6 +243,46 @@ async def test_health_and_files_through_restarts_of_the_container_the_agent_and_
     await place.delete(POD, "kept")
     await place.gone(POD, "kept")
     assert not list((place.cluster.data_dir / "n1/pods").glob("default_kept_*"))
+
+
+async def test_files_outlast_a_plain_reboot_of_one_of_two_nodes(tmp_path, monkeypatch):
+    going = tmp_path / "going down"
+    write_init_programs(going)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    script = "echo -n x | tee -a /tmp/runs >>/scratch/runs; exec sleep 1000"
+    made = docker_pod(
+        "kept",
+        {"user": "root", "init": True},
+        script,
+        mounts=[{"name": "scratch", "mountPath": "/scratch"}],
+        volumes=[{"name": "scratch", "emptyDir": {}}],
+        restartPolicy="Always",
+        nodeName="n1",
+    )
+    with registry(tmp_path) as images:
+        images.push("library/app:1", [busybox()], {})
+        async with cluster_of(2, agent_flags=[f"--registries={images.mirrors}"], keep=False) as (
+            cluster,
+            client,
+        ):
+            place = Place(client, cluster, "default")
+            await place.create(made)
+            await place.create(
+                pod("evicted", shell("exec sleep 1000"), nodeName="n1", terminationGracePeriodSeconds=1)
+            )
+            await place.until(POD, "evicted", is_ready)
+            await place.until(POD, "kept", is_ready)
+            await place.type("exec kept -- sh -c 'until [ -s /scratch/runs ]; do sleep 0.1; done'")
+            going.touch()
+            agent = cluster.agents["n1"]
+            os.kill(agent.pid, signal.SIGTERM)
+            await place.gone(POD, "evicted")
+            await place.until(POD, "kept", lambda found: not is_ready(found))
+            await until(lambda: not exists(agent.pid))
+            going.unlink()
+            await cluster.restart(agent)
+            await place.until(POD, "kept", lambda found: restarts(found) == 1 and is_ready(found))
+            await until(lambda: place.type("exec kept -- cat /tmp/runs /scratch/runs"), "xxxx".__eq__)
 
 
 async def test_a_pod_that_never_restarts_can_be_restarted_by_request(place):

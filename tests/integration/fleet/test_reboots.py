@@ -16,7 +16,7 @@ pytestmark = needs_pod_network
 
 PROGRAM = Path(sys.executable).with_name("orchestra")
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
-# Counts its starts in a file of the container, and in an emptyDir.
+# Counts its starts in an emptyDir.
 COUNTER = """
 apiVersion: apps/v1
 kind: Deployment
@@ -24,15 +24,13 @@ metadata: {name: counter, namespace: kube-public}
 spec:
   selector: {matchLabels: {app: counter}}
   template:
-    metadata:
-      labels: {app: counter}
-      annotations: {orchestra.dev/docker-options: '{"main": {}}'}
+    metadata: {labels: {app: counter}}
     spec:
       terminationGracePeriodSeconds: 1
       volumes: [{name: scratch, emptyDir: {}}]
       containers:
       - name: main
-        command: [sh, -c, 'echo a >>/own; echo b >>/scratch/file; echo $(cat /own /scratch/file); exec sleep 1000']
+        command: [sh, -c, 'echo -n x >>/scratch/file; cat /scratch/file; echo; exec sleep 1000']
         volumeMounts: [{name: scratch, mountPath: /scratch}]
 """
 
@@ -56,7 +54,9 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
         return sorted((await typed("get pods -o jsonpath={.items[*].spec.nodeName}")).split())
 
     async def until_counted(starts: str) -> None:
-        await until(lambda: typed("logs -n kube-public deployment/counter", None), f"{starts}\n".__eq__)
+        await until(
+            lambda: typed("logs -n kube-public deployment/counter", None), lambda log: starts in log.split()
+        )
 
     with Machines(tmp_path, 2) as machines:
         server = f"{machines.address('pi1')}:7070"
@@ -69,7 +69,7 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
             await typed("rollout status deployment/web")
             (tmp_path / "counter.yaml").write_text(COUNTER)
             await typed(f"apply -f {tmp_path}/counter.yaml")
-            await until_counted("a b")
+            await until_counted("x")
 
             assert "failed: cannot run /opt/restart" in await typed("node reboot pi1", 1)
             assert await typed("node reboot pi1 --cancel") == "node/pi1 reboot cancelled\n"
@@ -80,7 +80,7 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
             assert (await typed("node reboot --all")).endswith("node/pi2 rebooted\n")
             assert not boots & {machines.run(name, BOOT_ID) for name in machines.names}
             assert (await typed("node status")).count(" Done ") == 2
-            await until_counted("a a b b")
+            await until_counted("xx")
             await typed("delete -n kube-public deployment counter")
 
             assert "to pi2: pi1 has 2 of 2 replicas (dry run)" in await typed("rebalance --dry-run")

@@ -94,9 +94,8 @@ def staying_pods(
     """
     from orchestra.objects import volumes
     from orchestra.objects.pods.fencing import is_pinned, needs_lease, needs_long_lease
-    from orchestra.objects.pods.isolation import DOCKER_OPTIONS, RESUMES
+    from orchestra.objects.pods.isolation import DOCKER_OPTIONS, RESUMES, would_lose_files
     from orchestra.objects.volumes.failover_readiness import REPLICA_STATE, claim_of
-    from orchestra.objects.workloads.replacements import owner_of, would_lose_files
 
     # By claim, for the volumes on this node.
     has_copy = {
@@ -109,11 +108,11 @@ def staying_pods(
         claims = has_copy.keys() & {(pod.metadata.namespace, name) for name in volumes.claim_names(pod)}
         if claims:
             return not all(has_copy[each] for each in claims)
-        owner = owner_of(pod)
-        if owner is None or owner.kind == "DaemonSet" or (is_pinned(pod) and not needs_long_lease(pod)):
+        owner_kind = next((each.kind for each in pod.metadata.ownerReferences if each.controller), "")
+        if owner_kind in ("", "DaemonSet") or (is_pinned(pod) and not needs_long_lease(pod)):
             return True
         annotations = pod.metadata.annotations
-        runs_once = owner.kind == "Job" and DOCKER_OPTIONS in annotations and RESUMES not in annotations
+        runs_once = owner_kind == "Job" and DOCKER_OPTIONS in annotations and RESUMES not in annotations
         return runs_once or (reboots and not needs_lease(pod))
 
     return {pod.metadata.uid for pod in pods if would_lose_files(pod) and stays(pod)}

@@ -51,7 +51,9 @@ async def create_claim(
     await workloads.apply_object(deployed.client, copy.claim)
     claim = _claim_of(deployed, copy, progress)
     # These are not applied with the claim, because the next `up` would then remove them.
-    await annotate(claim, {COPIED_FROM: copied_from, volumes.RESTORING: volumes.AWAITS_DATA})
+    await annotate(
+        claim, {COPIED_FROM: copied_from, volumes.RESTORING: volumes.AWAITS_DATA, volumes.FIRST_COPY: "true"}
+    )
     try:
         await provision(claim, copy.node)
     except OrchestraError as error:

@@ -100,7 +100,7 @@ def is_unfilled(stored: storage.PersistentVolumeClaim | None) -> bool:
     if stored is None:
         return True
     if volumes.why_awaits_data(stored):
-        return COPIED_FROM in stored.metadata.annotations
+        return volumes.FIRST_COPY in stored.metadata.annotations
     return not stored.spec.volumeName
 
 

@@ -111,7 +111,9 @@ def test_each_volume_and_data_folder_goes_to_a_node_of_its_service():
     [
         ({}, "refused"),
         ({volumes.RESTORING: volumes.AWAITS_DATA}, "refused"),
-        ({COPIED_FROM: "", volumes.RESTORING: volumes.AWAITS_DATA}, "copied"),
+        ({COPIED_FROM: "", volumes.FIRST_COPY: "true", volumes.RESTORING: volumes.AWAITS_DATA}, "copied"),
+        # A restore holds a claim that was filled long ago.
+        ({COPIED_FROM: "monday", volumes.RESTORING: volumes.AWAITS_DATA}, "finished"),
         ({COPIED_FROM: "monday"}, "finished"),
         ({COPIED_FROM: "sunday"}, "refused"),
     ],

@@ -248,7 +248,9 @@ def test_a_service_in_anothers_network_shares_its_pod_and_waits_for_its_health()
 
 
 def test_a_one_off_service_does_not_end_the_pod_that_it_shares() -> None:
-    result = run(VPN.replace("    restart: %s\n", ""), images={"vpn": ImageFacts(health_test=["CMD", "check"])})
+    result = run(
+        VPN.replace("    restart: %s\n", ""), images={"vpn": ImageFacts(health_test=["CMD", "check"])}
+    )
     containers = result.template("client").spec.containers
     assert [(each.name, each.restartPolicy) for each in containers] == [("vpn", ""), ("client", "Never")]
     assert "waits only for the start of vpn" in result.notes("warning")

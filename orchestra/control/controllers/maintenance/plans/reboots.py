@@ -30,11 +30,12 @@ from orchestra.objects.kinds import name_of
 from orchestra.objects.nodes import reboots as stages
 from orchestra.objects.nodes.reboot_conditions import needs_reboot, reboot_failure, why_cannot_reboot
 from orchestra.objects.nodes.reboots import Reboot, reboot_of
+from orchestra.objects.pods.isolation import would_lose_files
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import is_healthy, selected_pods
 from orchestra.objects.volumes import is_mirrored, mirror_readiness
-from orchestra.objects.workloads.replacements import Workload, is_daemon, would_lose_files
+from orchestra.objects.workloads.replacements import Workload, is_daemon
 from orchestra.pb import core
 from orchestra.pb.drains_v1_pb2 import DrainState
 

@@ -116,7 +116,15 @@ export function Drain({ target, path, onClose }) {
   const confirm = Boolean(preview) && (acceptsLoss || !hasLosses) && drain;
   return h(
     Dialog,
-    { title: `Drain ${node}`, verb: "Drain", confirm, onClose, isDangerous: true, staysOpen: true, stopVerb: "Stop draining" },
+    {
+      title: `Drain ${node}`,
+      verb: "Drain",
+      confirm,
+      onClose,
+      isDangerous: true,
+      staysOpen: true,
+      stopVerb: "Stop draining",
+    },
     preview ? p({ role: "status" }, summary) : (failure(error) ?? loading()),
     notes("Applications that cannot move", immovable.sort()),
     pods.size > 0 &&
