@@ -170,11 +170,10 @@ def plan_down(
     released = {name for obj in workloads for name in used_objects(obj)}
     removed_services = {name for obj in workloads for name in _services_of(obj)}
     # A workload does not name the claims of former replicas, or of those that `orchestra scale` has added.
-    released.update(
-        ("PersistentVolumeClaim", obj.metadata.name)
-        for obj in objects
-        if (volume := anonymous_volume_of(obj)) and volume.service in removed_services
-    )
+    for obj in objects:
+        volume = anonymous_volume_of(obj)
+        if volume and volume.service in removed_services:
+            released.add(("PersistentVolumeClaim", obj.metadata.name))
     in_use = {
         name for obj in existing if not is_selected(obj) for name in used_objects(obj, follow_claims=False)
     }

@@ -217,7 +217,8 @@ def _runs_once(context: Context, group: Group) -> bool:
         and ("restart" in member.service or "restart_policy" in member.service.get("deploy", {}))
     ]
     restarted = next((each.name for each in group.members if each.restart is not Restart.NEVER), "")
-    for member in once if restarted else ():
+    if once and restarted:
+        member = once[0]
         context.error(
             member.path("restart" if "restart" in member.service else "deploy"),
             f"cannot be kept: {member.name} shares a pod with {restarted}, so it runs again whenever that "

@@ -189,7 +189,8 @@ def _claims_of(
     for volume in pod.spec.volumes:
         if claim := volumes.claim_name(pod, volume):
             names = {claim, *of_other_replicas.get(claim, ())}
-            if claim in of_other_replicas and (original := claims.get((namespace, claim))):
+            original = claims.get((namespace, claim))
+            if claim in of_other_replicas and original:
                 # `orchestra scale` adds claims that the workload does not list.
                 neighbors = (each for key, each in claims.items() if key[0] == namespace)
                 names.update(each.metadata.name for each in neighbors if replica_number(each, original))
