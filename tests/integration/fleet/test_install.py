@@ -266,6 +266,23 @@ async def test_one_machine_is_repaired_moves_goes_offline_and_gets_its_data_back
         assert not [each for each in first.traces() if "orch" in each or "kube" in each]
 
 
+@pytest.mark.exhaustive
+@needs("haproxy")
+async def test_a_claim_waits_for_the_kept_volume_of_a_machine_that_joins_another_cluster(tmp_path):
+    with Machines(tmp_path, 2) as machines:
+        first, second = (Terminal(machines, name) for name in machines.names)
+        apply = f"echo {shlex.quote(NOTES)} | orchestra apply -f -"
+        starts = "orchestra exec notes -- cat /notes/starts"
+        first.root(f"{ORCHESTRA} install && {apply}")
+        await first.until(starts, "started")
+        first.root("orchestra uninstall --yes")
+        first.root(f"{ORCHESTRA} install --join {join_string(second.root(f'{ORCHESTRA} install'))}")
+        second.root(apply)
+        await second.until("orchestra status || true", "default/notes lacks its data")
+        second.root(re.findall(r"`(orchestra patch pv [^`]*)`", second.root("orchestra status", 1))[0])
+        await second.until(starts, "started\nstarted")
+
+
 def fleet_command_on(first, machines):
     """Gives a machine's user a key for the others. Returns `orchestra fleet %s` as that user types it."""
     first.root(f"install -o pi -m 600 {machines.ssh_config.with_name('key')} /home/pi/key")

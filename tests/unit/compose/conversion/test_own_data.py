@@ -8,7 +8,7 @@ from orchestra.compose.conversion import ImageFacts, Target, convert, plan_down
 from orchestra.compose.conversion.data.pinning import pin_images
 from orchestra.compose.conversion.target import ForeignClaim
 from orchestra.objects import volumes
-from orchestra.objects.volumes import links
+from orchestra.objects.volumes import folder_records, links
 from orchestra.pb import core, meta, storage
 from tests.unit.compose.conversion.converting import HOME, NODES, Converted, run, service
 
@@ -49,6 +49,23 @@ def test_an_empty_folder_does_not_silently_replace_data_that_may_be_in_use(is_do
     reused = elsewhere(WIKI, existing, reuses_data=True, **NODE)
     for result in (reused, elsewhere(WIKI, reused, **NODE)):
         assert (result.mounts("wiki"), result.notes("error")) == (first.mounts("wiki"), "")
+
+
+def with_recorded_data(first):
+    """Returns what `down` keeps of a project whose service has written to ./data."""
+    records = core.ConfigMap(metadata={"namespace": "shop", "name": folder_records.RECORDS})
+    uses = ("service shop/wiki data:/pages",)
+    folder_records.put(records, folder_records.FolderRecord("n1", f"{HOME}/shop/data", uses, file_count=1))
+    return [*after_down(first), records]
+
+
+def test_neither_a_new_checkout_nor_a_claim_takes_the_place_of_recorded_data():
+    kept = with_recorded_data(run(WIKI, **NODE))
+    advice = f"volume start-empty {HOME}/shop/data -n shop"
+    assert advice in elsewhere(WIKI, kept, OLD_FOLDER | {"data/.gitkeep": b""}, **NODE).notes("error")
+    assert not elsewhere(TESTS, kept, **NODE).notes("error")
+    on_other_node = WIKI.replace("image: wiki", "image: wiki, x-orchestra: {node: n2}")
+    assert advice in elsewhere(on_other_node, kept, **LAPTOP).notes("error")
 
 
 @pytest.mark.parametrize("folder", ["moved", "shop-link"])
