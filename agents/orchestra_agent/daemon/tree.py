@@ -3,6 +3,8 @@
 An `OnDemand` entry stays dormant until its feature is first used.
 """
 
+import asyncio
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -14,9 +16,10 @@ from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.takeover import take_over_features, take_over_pods
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.node.data_dir import FAULTS_FOLDER
+from orchestra_agent.node.data_dir import FAULTS_FOLDER, RESTORES_FOLDER
 from orchestra_agent.runtime.contract import RecoveredState
-from orchestra_agent.volumes.persistent_volumes.unfinished_restores import remove_abandoned_periodically
+
+_RESTORES_CHECK_SECONDS = 300
 
 
 async def start_tree(
@@ -74,7 +77,7 @@ async def start_tree(
     start("disk-health", parts.disk_monitor.run)
     start("known-volumes", parts.known_volumes.run)
     start("host-folders", parts.folder_guard)
-    start("unfinished-restores", partial(remove_abandoned_periodically, parts.settings.data_dir))
+    start("unfinished-restores", partial(_remove_abandoned_restores, parts))
     start("mirrors", parts.mirrors)
     start("first-mirror", partial(_wait_for_first_mirror, parts))
     start("mirror-support", parts.mirror_support.run)
@@ -136,6 +139,16 @@ async def _wait_for_first_mirror(parts: AgentParts) -> None:
     catalog = parts.context.volumes
     await catalog.wait_for(lambda: any(map(volumes.is_mirrored, catalog.volumes.values())))
     parts.mirrors.needed.set()
+
+
+async def _remove_abandoned_restores(parts: AgentParts) -> None:
+    data_dir = parts.settings.data_dir
+    while True:
+        await asyncio.sleep(_RESTORES_CHECK_SECONDS)
+        if (data_dir / RESTORES_FOLDER).exists():
+            from orchestra_agent.volumes.persistent_volumes.unfinished_restores import remove_abandoned
+
+            await asyncio.to_thread(remove_abandoned, data_dir, time.time())
 
 
 async def _serve_metrics(parts: AgentParts) -> None:

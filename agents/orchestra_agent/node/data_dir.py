@@ -32,6 +32,8 @@ VPN_CONFIG_FILE = "config"
 DELETED_PODS_FOLDER = "deleted-pods"
 # The records of the host paths that pods have mounted, and the caches of their backups.
 HOST_FOLDERS_FOLDER = "host-folders"
+# The records of unfinished restores.
+RESTORES_FOLDER = "restores"
 # The records from which injected faults are undone. A master's data directory has this folder too.
 FAULTS_FOLDER = "faults"
 

@@ -5,11 +5,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from orchestra.master.backups.s3.line import Line
-
 if TYPE_CHECKING:
     from orchestra.master.backups.credentials import S3Credentials
+    from orchestra.master.backups.s3.line import Line
     from orchestra.objects.schedules import Schedule
+
+
+def _new_line() -> "Line":
+    from orchestra.master.backups.s3.line import Line
+
+    return Line()
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +34,7 @@ class BucketAddress:
     # A stored setting has these in place of the two files. The authorities are PEM.
     credentials: "S3Credentials | None" = None
     authorities: str = ""
-    line: Line = field(default_factory=Line, compare=False, repr=False)
+    line: "Line" = field(default_factory=_new_line, compare=False, repr=False)
 
     def __str__(self) -> str:
         return f"s3://{self.bucket}/{self.prefix}".removesuffix("/")

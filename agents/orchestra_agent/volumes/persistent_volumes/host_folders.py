@@ -23,7 +23,6 @@ from orchestra.pb import core
 from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.data_dir import HOST_FOLDERS_FOLDER
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
@@ -115,6 +114,8 @@ def resume(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path, *, is_running:
 
 def is_empty(path: str) -> bool:
     """Whether a directory or a file has no content. Raises: OSError."""
+    from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
+
     if not os.path.isdir(path):
         return not os.path.getsize(path)
     with os.scandir(path) as entries:

@@ -9,7 +9,6 @@ import contextlib
 import fcntl
 import hashlib
 import os
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
@@ -17,19 +16,18 @@ from typing import Final
 from orchestra.base.log import get_logger
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes.copies import RECOVERY_FOLDER
+from orchestra_agent.node.data_dir import RESTORES_FOLDER
 from orchestra_agent.node.tree_removal import remove_tree
 
 log = get_logger("agent.volumes")
 
 KEEP_SECONDS: Final = 24 * 3600
-_RECORDS_FOLDER: Final = "restores"
-_INTERVAL_SECONDS: Final = 300
 
 
 @contextlib.asynccontextmanager
 async def recorded(data_dir: Path, work: Path) -> AsyncIterator[None]:
     """Records the work folder of the restore that the block runs. Raises: OSError."""
-    record = data_dir / _RECORDS_FOLDER / hashlib.sha256(os.fsencode(work)).hexdigest()[:32]
+    record = data_dir / RESTORES_FOLDER / hashlib.sha256(os.fsencode(work)).hexdigest()[:32]
     await asyncio.to_thread(_write, record, work)
     try:
         yield
@@ -44,16 +42,9 @@ def _write(record: Path, work: Path) -> None:
     os.utime(record, follow_symlinks=False)
 
 
-async def remove_abandoned_periodically(data_dir: Path) -> None:
-    while True:
-        await asyncio.sleep(_INTERVAL_SECONDS)
-        if os.path.isdir(data_dir / _RECORDS_FOLDER):
-            await asyncio.to_thread(remove_abandoned, data_dir, time.time())
-
-
 def remove_abandoned(data_dir: Path, now: float) -> None:
     """Removes the work folders that have expired, or whose disk has no room left."""
-    for record in (data_dir / _RECORDS_FOLDER).iterdir():
+    for record in (data_dir / RESTORES_FOLDER).iterdir():
         try:
             _review(record, is_expired=now > record.lstat().st_mtime + KEEP_SECONDS)
         except BlockingIOError:
