@@ -29,7 +29,7 @@ _READING_WORDS: Final = ("history", "list", "logs", "ls", "ps", "status", "versi
 # These act on the whole cluster, although -n would suggest that they spare other namespaces. Commands that
 # name nodes or other cluster-scoped objects accept -n, as in kubectl.
 WITHOUT_NAMESPACE: Final = (
-    "backup disable", "backup enable", "certificate default", "certificate dns allow",
+    "backup disable", "backup enable", "backup password", "certificate default", "certificate dns allow",
     "certificate dns remove", "certificate permit", "chaos undo", "cluster", "config delete-context",
     "config import", "config refresh", "config rename-context", "config use-context", "dashboard publish",
     "dashboard unpublish", "exposure close-inherited", "exposure route", "exposure trust", "image prune",

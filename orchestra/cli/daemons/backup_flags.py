@@ -173,10 +173,14 @@ def backup_settings(options: Any, given_flags: Container[str]) -> BackupSettings
     )
 
 
-def reject_flags(options: Any, flags: tuple[Flag, ...], needed: str) -> None:
-    """Raises UsageError if a flag differs from its default. `needed` names the flag that they all require."""
+def reject_flags(options: Any, flags: tuple[Flag, ...], needed: str, given: Container[str] = ()) -> None:
+    """Raises UsageError if a flag differs from its default, or is `given` with any value but an empty one.
+
+    `needed` names what they all require.
+    """
     for flag in flags:
-        if getattr(options, flag.attribute) != flag.default_value:
+        value = getattr(options, flag.attribute)
+        if value != flag.default_value or (value and flag.name in given):
             raise UsageError(f"--{flag.name} needs {needed}")
 
 

@@ -112,7 +112,8 @@ async def _enable(session: Session) -> int:
 
         setting = read_setting(session.single_argument("DESTINATION"), session.options, session.given_flags)
     else:
-        reject_flags(session.options, _SETTING_FLAGS, "a DESTINATION, since it replaces the whole setting")
+        needed = "a DESTINATION, since it replaces the whole setting"
+        reject_flags(session.options, _SETTING_FLAGS, needed, session.given_flags)
     if not await backup_coverage.confirm_coverage(session):
         return 0
     with _explaining_old_masters():

@@ -40,7 +40,7 @@ def read_setting(destination: str, options: SimpleNamespace, given_flags: Contai
         images=options.images,
     )
     if isinstance(location, Path):
-        reject_flags(options, S3_FLAGS, "the destination s3://BUCKET/FOLDER")
+        reject_flags(options, S3_FLAGS, "the destination s3://BUCKET/FOLDER", given_flags)
         if location.is_absolute():
             validation.check_password_is_outside(location, options.password_file, "--")
         return setting

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError, UsageError
-from orchestra.cli.daemons.backup_flags import PASSWORD_FLAG, S3_FLAGS, location_of
+from orchestra.cli.daemons.backup_flags import PASSWORD_FLAG, S3_FLAGS, location_of, reject_flags
 from orchestra.cli.flags import parse_duration
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.session import Session
@@ -60,6 +60,8 @@ def _location(session: Session, text: str) -> Location:
     location = location_of(text, session.options)
     if isinstance(location, BucketAddress):
         location.line.on_wait = lambda why: session.warn(why or RECOVERED)
+    else:
+        reject_flags(session.options, S3_FLAGS, "a backup in s3://BUCKET/FOLDER", session.given_flags)
     return location
 
 
@@ -140,7 +142,8 @@ async def stored_backup(
     if is_file and (session.options.at or session.options.series):
         raise UsageError(f"--at and --series choose among the backups in a folder, and {text} is no folder")
     if is_file and "://" not in text:
-        yield LocalBackup(Path(text), Path(text).parent, secrets, is_named_file=True)
+        folder = _location(session, str(Path(text).parent))
+        yield LocalBackup(Path(text), folder, secrets, is_named_file=True)
         return
     name = ""
     if is_file:

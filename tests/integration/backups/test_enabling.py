@@ -76,7 +76,6 @@ async def test_a_setting_that_cannot_work_changes_nothing(bucket, tmp_path):
             assert reason in output
             assert "hunter2" not in output
         assert "keep a copy outside the cluster" in await said(master, f"backup enable {bucket.words}", 2)
-        assert "--keep needs a DESTINATION" in await said(master, "backup enable --keep=3", 2)
         assert await read_record(master.backend.store) == before
         assert len(await listed(bucket)) == 1
 

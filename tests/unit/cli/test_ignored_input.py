@@ -116,3 +116,21 @@ def test_the_tables_name_existing_commands_and_flags():
 )
 def test_a_flag_without_an_effect_is_refused(line, said):
     assert said in refusal(line) if said else not refusal(line)
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("backup enable --keep=7", "--keep needs a DESTINATION"),
+        ("backup enable --volumes=false", "--volumes needs a DESTINATION"),
+        ("snapshot list . --s3-region=us-east-1", "--s3-region needs a backup in s3://"),
+        ("snapshot restore . --data-dir=d --s3-endpoint=https://s3", "--s3-endpoint needs a backup in s3://"),
+        ("snapshot status a.snapshot --s3-ca-file=ca", "--s3-ca-file needs a backup in s3://"),
+    ],
+)
+async def test_a_flag_for_another_kind_of_destination_is_refused(line, said, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("ORCHESTRA_CONFIG", "config.yaml")
+    err = io.StringIO()
+    assert await run(line.split(), out=io.StringIO(), err=err) == 2
+    assert said in err.getvalue()
