@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final, Literal, NotRequired, TypedDict
+from typing import Any, Final, Literal, NotRequired, TypedDict
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.keys import OVERHEAD_BYTES, Key, Password, file_name
@@ -94,7 +94,7 @@ class Packs:
         self._unindexed: dict[str, list[_Blob]] = {}
 
     def _load_index(self, name: str) -> None:
-        for pack in json.loads(self.decode(self.read_file("index", name)))["packs"] or ():
+        for pack in self.read_json("index", name)["packs"] or ():
             for blob in pack["blobs"]:
                 size = blob.get("uncompressed_length") or blob["length"] - OVERHEAD_BYTES
                 if blob["type"] == "tree":
@@ -121,6 +121,13 @@ class Packs:
         """Returns the JSON in a file other than a pack."""
         plain = self._key.decrypt(content)
         return zstd.decompress(plain[1:]) if plain.startswith(_COMPRESSED_JSON) else plain
+
+    def read_json(self, folder: str, name: str) -> Any:
+        """Reads an index or a snapshot. Its MAC alone would accept any other file of the repository."""
+        content = self.read_file(folder, name)
+        if file_name(content) != name:
+            raise OrchestraError(f"the file {folder}/{name[:8]} of the restic repository is damaged")
+        return json.loads(self.decode(content))
 
     def write_json(self, folder: str, value: object) -> None:
         self._write_file(folder, self._key.encrypt(json.dumps(value).encode()))

@@ -1,6 +1,5 @@
 """Reads the files of a restic snapshot without restic, whatever their names and their depth are."""
 
-import json
 from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
@@ -20,7 +19,7 @@ class SnapshotFiles:
         self.packs = packs
         names = packs.names_in("snapshots") if snapshot == LATEST else [snapshot]
         try:
-            snapshots = [json.loads(packs.decode(packs.read_file("snapshots", name))) for name in names]
+            snapshots = [packs.read_json("snapshots", name) for name in names]
             newest = max(snapshots, key=lambda each: datetime.fromisoformat(each["time"]))
             self.root = Node(type="dir", subtree=newest["tree"])
         except (ValueError, KeyError, TypeError) as error:

@@ -20,16 +20,11 @@ from orchestra.base.restic.snapshot_files import SnapshotFiles
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra_agent.volumes.copier import tree
 
-# These errors concern the whole disk, or the connection, and end the restore.
-_FATAL: Final = (
-    errno.ENOSPC,
-    errno.EDQUOT,
-    errno.EIO,
-    errno.EROFS,
-    errno.ESTALE,
-    errno.EPIPE,
-    errno.ECONNRESET,
-)
+# With these errors a node refuses a special file or some metadata for good. Any other ends the restore.
+_REFUSALS: Final = (
+    errno.EPERM, errno.EACCES, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL, errno.ERANGE, errno.E2BIG,
+    errno.EOVERFLOW, errno.ENAMETOOLONG,
+)  # fmt: skip
 _PROBLEMS_SHOWN: Final = 3
 
 
@@ -49,7 +44,7 @@ def _is_beyond_restic(node: Node) -> bool:
 def complete(files: SnapshotFiles, root_fd: int, budget: DiskBudget, *, verifies_content: bool) -> str:
     """Makes a directory equal to the snapshot. Returns what the node has refused, or "".
 
-    Raises: OrchestraError, also for content that the repository lacks.
+    Raises: OrchestraError, also if any regular file or directory cannot be restored.
     """
     writer = _Writer(files, root_fd, budget, verifies_content)
     folders = []
@@ -82,7 +77,8 @@ class _Writer:
         """Creates or corrects a file. A directory stays writable until `finish_folder`."""
         inode = node.get("device_id", 0), node.get("inode", 0)
         is_linked = node["type"] != "dir" and node.get("links", 1) > 1
-        with self._attempt(path), self._safe_path(path) as safe_path:
+        refusals = () if node["type"] in ("file", "dir") else _REFUSALS
+        with self._attempt(path, refusals), self._safe_path(path) as safe_path:
             if is_linked and inode in self._linked:
                 self._link(self._linked[inode], safe_path)
                 return
@@ -90,24 +86,25 @@ class _Writer:
                 self._create(safe_path, node)
             if is_linked:
                 self._linked[inode] = path
-            if node["type"] == "dir":
-                os.chmod(safe_path, 0o700)
-            else:
-                self._set_metadata(path, safe_path, node)
+            with self._attempt(path):
+                if node["type"] == "dir":
+                    _chmod(safe_path, 0o700)
+                else:
+                    self._set_metadata(path, safe_path, node)
 
     def finish_folder(self, path: bytes, node: Node) -> None:
         with self._attempt(path), self._safe_path(path) as safe_path:
             self._set_metadata(path, safe_path, node)
 
     @contextlib.contextmanager
-    def _attempt(self, path: bytes, fatal: tuple[int, ...] = _FATAL) -> Iterator[None]:
+    def _attempt(self, path: bytes, refusals: tuple[int, ...] = _REFUSALS) -> Iterator[None]:
         # The first name is that of the volume's own folder.
         inner = path.partition(b"/")[2]
         with tree.errors_with_path(inner):
             try:
                 yield
             except OSError as error:
-                if error.errno in fatal:
+                if error.errno not in refusals:
                     raise
                 self.problems.setdefault(inner, str(error.strerror))
 
@@ -135,10 +132,11 @@ class _Writer:
             return False
         if node["type"] != "file" or not self._verifies_content:
             return True
-        os.chmod(safe_path, 0o600)
+        if not status.st_mode & stat.S_IRUSR:
+            _chmod(safe_path, 0o600)
         # restic gives a file its size before its content.
         sizes = self._files.packs.chunk_sizes
-        with open(safe_path, "rb") as file:
+        with open(os.open(safe_path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
             blobs = node.get("content") or ()
             has_all = all(file_name(file.read(sizes.get(blob, CHUNK_BYTES_MIN))) == blob for blob in blobs)
             return has_all and not file.read(1)
@@ -154,13 +152,7 @@ class _Writer:
         elif node["type"] != "file":
             os.mknod(safe_path, stat.S_IFMT(nodes.mode_of(node)) | 0o600, node.get("device", 0))
         else:
-            try:
-                self._write_content(safe_path, node)
-            except OSError:
-                # A missing file is noticed, unlike a truncated one.
-                with contextlib.suppress(FileNotFoundError):
-                    os.unlink(safe_path)
-                raise
+            self._write_content(safe_path, node)
 
     def _write_content(self, safe_path: bytes, node: Node) -> None:
         with open(safe_path, "xb") as file:
@@ -175,16 +167,14 @@ class _Writer:
     def _set_metadata(self, path: bytes, safe_path: bytes, node: Node) -> None:
         # As with restic, a user who is not root becomes the owner, and gets only the attributes of users.
         tolerated = (PermissionError,) if os.geteuid() else ()
-        is_link = stat.S_ISLNK(os.lstat(safe_path).st_mode)
         mode = stat.S_IMODE(nodes.mode_of(node))
         # The owner comes first, because chown clears the setuid bit and capabilities.
         with self._attempt(path), contextlib.suppress(*tolerated):
             os.lchown(safe_path, node.get("uid", 0), node.get("gid", 0))
-        if not is_link:
-            os.chmod(safe_path, 0o700)
+        _chmod(safe_path, 0o700)
         for name, value in _attribute_changes(safe_path, node).items():
             # ENOSPC here means that the file system has less room for attributes than the old one.
-            with self._attempt(path, fatal=()), contextlib.suppress(*tolerated):
+            with self._attempt(path, (*_REFUSALS, errno.ENOSPC)), contextlib.suppress(*tolerated):
                 if value is None:
                     os.removexattr(safe_path, name, follow_symlinks=False)
                 else:
@@ -193,10 +183,16 @@ class _Writer:
         if (status.st_uid, status.st_gid) != (node.get("uid", 0), node.get("gid", 0)):
             # A program must not run as an owner that it never had.
             mode &= ~(stat.S_ISUID | stat.S_ISGID)
-        if not is_link:
-            os.chmod(safe_path, mode)
+        _chmod(safe_path, mode)
         mtime = nodes.mtime_of(node)
         os.utime(safe_path, ns=(mtime, mtime), follow_symlinks=False)
+
+
+def _chmod(safe_path: bytes, mode: int) -> None:
+    """Follows no symbolic link, not even one that a pod puts there meanwhile."""
+    with tree.opened(safe_path, os.O_PATH | os.O_NOFOLLOW) as fd:
+        if not stat.S_ISLNK(os.fstat(fd).st_mode):
+            os.chmod(tree.handle_of(fd), mode)
 
 
 def _attribute_changes(safe_path: bytes, node: Node) -> dict[bytes, bytes | None]:

@@ -8,9 +8,10 @@ import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from orchestra.base.restic.keys import Key, file_name, temporary_key
+from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
 from orchestra.master.backups.destinations import LocalFolder
 from orchestra.master.backups.job import Traffic
+from orchestra.master.backups.restic import repository
 from orchestra.master.backups.restic.gateway import Access, Gateway
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest
@@ -37,6 +38,11 @@ class Repository:
     def restic(self, *arguments):
         command = ["restic", "--no-cache", "--no-lock", "--quiet", f"--repo={self.path}", *arguments]
         return subprocess.check_output(command, env=os.environ | {"RESTIC_PASSWORD": self._password})
+
+    def opened(self):
+        """Returns it as a master sees it."""
+        folder = LocalFolder(self.path.parent)
+        return repository.Repository(folder, self.path.name, Password(self._password), self.traffic)
 
     def restored(self):
         """Verifies the repository with plain restic, and returns the folder `data` of the last snapshot."""

@@ -1,14 +1,17 @@
 """What a backup reports as saved comes back as it was, also where restic alone fails."""
 
+import asyncio
 import contextlib
 import hashlib
 import os
+import resource
 import stat
 import subprocess
 
 import pytest
 
 from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.restic.browsing import read_file
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.folder_names import work_folder_of
@@ -126,6 +129,22 @@ def test_what_the_new_disk_refuses_is_named_and_the_rest_is_restored(data, tmp_p
     assert repository.inexact.startswith("./file (") == is_refused
 
 
+def test_a_restore_fails_if_the_node_cannot_hold_a_file(data, tmp_path):
+    with (data / "large").open("wb") as file:
+        file.seek(100 * MIB)
+        file.write(b"end")
+    repository = Repository(tmp_path / "repository")
+    repository.back_up(data.parent)
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (90 * MIB, limits[1]))
+    try:
+        with pytest.raises(OrchestraError, match="large: File too large"):
+            repository.recover(data.parent)
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+    assert not (data.parent / "restored").exists()
+
+
 def test_a_restore_with_damaged_content_fails(data, tmp_path):
     (data / "large").write_bytes(os.urandom(MIB))
     repository = Repository(tmp_path / "repository")
@@ -136,6 +155,20 @@ def test_a_restore_with_damaged_content_fails(data, tmp_path):
     with pytest.raises(OrchestraError, match="damaged"):
         repository.recover(data.parent)
     assert not (data.parent / "restored").exists()
+
+
+async def test_a_snapshot_whose_file_is_swapped_for_another_is_not_read(data, tmp_path):
+    repository = Repository(tmp_path / "repository")
+    snapshots = []
+    for _ in range(2):
+        await asyncio.to_thread(repository.back_up, data.parent)
+        snapshots.append(repository.path / "snapshots" / repository.snapshot)
+    snapshots[1].write_bytes(snapshots[0].read_bytes())
+    chunks = []
+    await read_file(repository.opened(), snapshots[0].name, "data/precious", chunks.append)
+    with pytest.raises(OrchestraError, match="damaged"):
+        await read_file(repository.opened(), snapshots[1].name, "data/precious", chunks.append)
+    assert chunks == [b"precious"]
 
 
 def test_a_host_folder_with_the_longest_name_has_room_for_its_work_folder(tmp_path):
