@@ -1,4 +1,4 @@
-"""Supplies restic: the locked package of conda-forge, or Debian's for a platform that has none.
+"""Supplies restic: the locked package of conda-forge, or Debian's where there is none or it is out of reach.
 
 `python -m orchestra.hosts.restic FOLDER` unpacks it on this machine.
 """
@@ -8,8 +8,10 @@ import io
 import sys
 import tarfile
 import tempfile
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
@@ -21,6 +23,25 @@ from orchestra.hosts.debian.restic import RESTIC
 from orchestra.images.workspace import BuildWorkspace, open_workspace
 from orchestra.locked import RESTIC_FILE, read_own
 from orchestra.locked.conda import PACKAGES_FOLDER, CondaPackage, DownloadError, download, packages_for
+
+_Packed = TypeVar("_Packed")
+
+
+async def locked_or_debians(
+    package: CondaPackage | None,
+    locked: Callable[[CondaPackage], Awaitable[_Packed]],
+    debians: Callable[[], Awaitable[_Packed]],
+) -> _Packed:
+    """Some networks have a mirror only of Debian. Raises: OrchestraError, with the reasons of both."""
+    if package is None:
+        return await debians()
+    try:
+        return await locked(package)
+    except OrchestraError as first:
+        try:
+            return await debians()
+        except OrchestraError as second:
+            raise OrchestraError(f"{first}; {second}") from second
 
 
 def locked_package(arch: str, libc: str) -> CondaPackage | None:
@@ -74,10 +95,11 @@ async def install(folder: Path) -> None:
     if not libc:
         raise OrchestraError("Orchestra brings it only for Linux")
     with open_workspace(lambda _: None) as workspace:
-        if package := locked_package(cpu_architecture(), libc):
-            packed = await locked_restic(package, workspace)
-        else:
-            packed = await newest_program(RESTIC, cpu_architecture(), workspace, DebianArchive())
+        packed = await locked_or_debians(
+            locked_package(cpu_architecture(), libc),
+            partial(locked_restic, workspace=workspace),
+            partial(newest_program, RESTIC, cpu_architecture(), workspace, DebianArchive()),
+        )
     await asyncio.to_thread(_unpack_atomically, packed, folder)
 
 

@@ -1,4 +1,4 @@
-"""Describes how `programs.py` packs Debian's restic, for the platforms without a locked one."""
+"""Describes how `programs.py` packs Debian's restic, which stands in for the locked one."""
 
 from typing import Final
 

@@ -49,7 +49,10 @@ done
 print("release_python %d.%d.%d " % sys.version_info[:3] + os.path.realpath(sys.executable))'
 for name in nft apt-get dnf apk wireguard-go wireguard; do has "$name" && say program "$name"; done
 has nft && say nft "$(nft --version)"
-has restic && case $(restic version 2>&1) in "restic $restic_version."*) say program restic ;; esac
+has restic && case $(restic version 2>&1) in
+"restic $restic_version."*) say program restic ;;
+*) say program other-restic ;;
+esac
 
 # The network. "address" lists the addresses of the default route's device first, and "own" lists all.
 # A VPN's device has no link layer. OpenVPN may replace the default route, and keep one to its server.

@@ -115,6 +115,8 @@ class RemoteHost:
     has_new_variables: bool = False
     # Whether the host is uninstalled except for its releases, which `removal.finish` deletes.
     has_releases_to_remove: bool = False
+    # Whether the backups rely on the host's own restic, of another version, and it could get no other.
+    relies_on_other_restic: bool = False
     # Whether `host` comes from an inventory file that this command has read.
     is_from_inventory: bool = False
     # The host's entry as this computer has saved it, unless that is only a copy of the host's own files.

@@ -59,6 +59,7 @@ async def ensure_restic(
         if installed:
             remote.show_note(f"warning: it keeps its restic, which may lack security fixes: {error}")
         else:
+            remote.relies_on_other_restic = "other-restic" in remote.facts.programs
             remote.show_note(
                 f"warning: it gets no restic, so backups will lack volumes: {error}\n"
                 "Run this again when this computer reaches that address, or a mirror in "

@@ -10,7 +10,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
-from orchestra.hosts.fleet.plans import Settings
+from orchestra.hosts.fleet.plans import Settings, is_older
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -32,6 +32,11 @@ async def copy_upgrade(bundles: BundleBuilder, remote: RemoteHost) -> str:
     A host that has this build already switches only to the locked versions, or to a newer copy of Python.
     """
     installed = remote.installed
+    if remote.relies_on_other_restic and is_older(installed.release, than=await bundles.release()):
+        raise OrchestraError(
+            "it is not upgraded, because the new release would not use its restic, and its backups would "
+            "stop: give it the right restic first, or remove its own"
+        )
     # `fallback` is set if an earlier upgrade was interrupted.
     if installed.fallback or releases.build_of(installed.release) != await bundles.release():
         return await copy_release(bundles, remote)

@@ -29,6 +29,8 @@ def remove_restic(monkeypatch, tmp_path):
     monkeypatch.setattr(locating, "OWN_FOLDERS", ())
     monkeypatch.setattr(locating, "SYSTEM_FOLDERS", ())
     monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
+    monkeypatch.setenv("ORCHESTRA_DEBIAN_MIRROR", "file:///nowhere")
     # A child process would take the checkout's package, but cannot create this cache.
     (tmp_path / "no-cache").touch()
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "no-cache"))

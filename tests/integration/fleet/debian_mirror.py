@@ -8,6 +8,7 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+from orchestra.base.restic.locating import find_restic
 from orchestra.base.system.haproxy import find_haproxy
 from orchestra.base.system.portability import cpu_architecture
 from orchestra.base.system.wireguard import find_wireguard_go
@@ -36,7 +37,7 @@ def _deb(files: dict[str, bytes | str]) -> bytes:
 
 
 class Mirror:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, has_restic: bool = False) -> None:
         self.folder = folder
         self.archive = DebianArchive((folder / "debian").as_uri(), [key().public_key()])
         (program,) = find_haproxy().command
@@ -49,6 +50,8 @@ class Mirror:
         if find_wireguard_go():
             program = Path(find_wireguard_go()).read_bytes()
             base += self._package("", "wireguard-go", "1", {"usr/bin/wireguard": program})
+        if has_restic:
+            base += self._package("", "restic", "1", {"usr/bin/restic": Path(find_restic()).read_bytes()})
         self._publish("", base + self._package("", "libs", "1", libraries) + self._haproxy("", "1"))
         self._publish("-security", "")
 

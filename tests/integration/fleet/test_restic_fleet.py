@@ -3,22 +3,26 @@
 import base64
 import io
 import shutil
-import sys
 import tarfile
+from dataclasses import replace
 
 import pytest
 
+from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.locating import BUNDLE_EXECUTABLE_PATH
 from orchestra.hosts import restic
+from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.restic import ensure_restic
+from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.master.backups.destinations import open_destination
 from tests.integration.backups.conftest import bucket  # noqa: F401
+from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.laptop import Laptop
 from tests.integration.fleet.machines import Machines
 from tests.integration.fleet.test_disasters import DATABASE, RUNS
@@ -38,14 +42,16 @@ BACKUP_FLAGS = {
 }
 
 
-@pytest.mark.exhaustive
-async def test_every_host_gets_restic_and_a_failure_is_told_only_if_backups_need_it(tmp_path, monkeypatch):
+async def test_a_host_gets_debian_s_restic_and_without_any_keeps_its_working_backups(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
+    monkeypatch.setattr(restic, "OWN_FOLDERS", ())
+    mirror = Mirror(tmp_path / "mirror", has_restic=True).archive
+    away = DebianArchive((tmp_path / "away").as_uri())
     with Machines(tmp_path, 1) as machines:
         machines.run("pi1", "rm -f $(which -a restic)")
+        machines.run("pi1", "cd /usr/local/bin; echo 'echo restic 0.14.0' >restic; chmod +x restic")
         async with SshPool(str(machines.ssh_config)) as ssh:
-            for with_package, flags in (((), {}), ((), BACKUP_FLAGS), ((sys.prefix,), {})):
-                monkeypatch.setattr(restic, "OWN_FOLDERS", with_package)
+            for debian, flags in ((away, {}), (away, BACKUP_FLAGS), (mirror, {})):
                 assert "orchestra" not in machines.run("pi1", "ls /opt")
                 hosts = [
                     InventoryHost("pi1", roles=frozenset(["agent"])),
@@ -55,15 +61,18 @@ async def test_every_host_gets_restic_and_a_failure_is_told_only_if_backups_need
                 fleet = FleetOperation(hosts, ssh, FleetProgress(output), 300)
                 node = fleet.remotes[0]
                 await node.inspect()
-                bundles = BundleBuilder(cache=tmp_path / "cache", say=fleet.print_line)
+                bundles = BundleBuilder(cache=tmp_path / "cache", say=fleet.print_line, debian=debian)
                 await ensure_restic(bundles, node, fleet)
-                assert ("restic" in output.getvalue()) == bool(with_package or flags)
+                assert ("restic" in output.getvalue()) == (debian is mirror or bool(flags))
                 assert ("warning: it gets no restic" in output.getvalue()) == bool(flags)
+                assert node.relies_on_other_restic == bool(flags)
+                if flags:
+                    node.installed = replace(node.installed, release="0.7.0-abc")
+                    with pytest.raises(OrchestraError, match="its backups would stop"):
+                        await copy_upgrade(bundles, node)
             await releases.prune(node.shell)
             program = f"/opt/orchestra/restic/{BUNDLE_EXECUTABLE_PATH}"
-            assert "created restic" in machines.run(
-                "pi1", f"env -i RESTIC_PASSWORD=a {program} init -r /tmp/r"
-            )
+            assert "restic 0.18" in machines.run("pi1", f"env -i {program} version")
             assert "drwx------" not in machines.run(
                 "pi1", "ls -ldL /opt/orchestra/restic /opt/orchestra/restic/*"
             )

@@ -23,7 +23,7 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, locked_python
 from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
-from orchestra.hosts.restic import locked_package, locked_restic
+from orchestra.hosts.restic import locked_or_debians, locked_package, locked_restic
 from orchestra.images.workspace import BuildWorkspace, open_workspace
 from orchestra.locked import NEWEST_PYTHON_WITH_CEL, PYTHON_FILE, has_binary_builds, read_own
 from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, packages_for, python_version
@@ -146,10 +146,14 @@ class BundleBuilder:
         raise part_or_error
 
     async def restic(self, facts: MachineFacts, *, may_be_old: bool) -> BundlePart:
-        """Returns the locked restic if the host's platform has one, or else Debian's, like `program`."""
-        package = locked_package(facts.user_arch, facts.libc)
-        if package is None:
-            return await self.program(RESTIC, facts.user_arch, may_be_old=may_be_old)
+        """Returns the locked restic, or else Debian's, like `program`."""
+        return await locked_or_debians(
+            locked_package(facts.user_arch, facts.libc),
+            self._locked_restic,
+            lambda: self.program(RESTIC, facts.user_arch, may_be_old=may_be_old),
+        )
+
+    async def _locked_restic(self, package: CondaPackage) -> BundlePart:
         async with self._programs_lock:
             if package not in self._programs:
                 try:
