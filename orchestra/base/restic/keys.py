@@ -56,7 +56,7 @@ class Key:
         return b"".join((nonce, body, self._tag(nonce, body)))
 
     def decrypt(self, sealed: bytes) -> bytes:
-        """Raises: OrchestraError."""
+        """Returns the plain bytes once their tag is verified. Raises: OrchestraError."""
         nonce = sealed[:_NONCE_BYTES]
         body = sealed[_NONCE_BYTES:-_TAG_BYTES]
         if not body or not hmac.compare_digest(self._tag(nonce, body), sealed[-_TAG_BYTES:]):
