@@ -38,6 +38,15 @@ kind: PersistentVolume
 metadata: {name: disk}
 spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: disks.test, volumeHandle: a}}
 ---
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: orchestra-host-folders}
+---
+apiVersion: v1
+kind: Node
+metadata: {name: patched}
+status: {conditions: [{type: RebootRequired, status: "True"}]}
+---
 apiVersion: snapshot.storage.k8s.io/v1
 kind: VolumeSnapshot
 metadata: {name: early}
