@@ -58,6 +58,16 @@ async def test_an_error_in_the_body_of_a_success_is_one(line, tmp_path):
         assert await place.read("large") == DATA
 
 
+async def test_an_older_object_of_the_same_size_is_not_taken_for_the_new_one(line, tmp_path):
+    """A change of the password rewrites each backup's file, and keeps its size."""
+    (tmp_path / "file").write_bytes(DATA)
+    async with open_destination(line.where.location) as place:
+        await place.write("large", bytes(len(DATA)))
+        line.fault_for = once_for_each_request("internal", ("POST",))
+        await place.put("large", tmp_path / "file")
+        assert await place.read("large", 0, 100) == DATA[:100]
+
+
 async def test_nothing_that_has_arrived_is_sent_again(line):
     line.where.location.line.is_proven = True
     async with open_destination(line.where.location) as place:

@@ -150,13 +150,14 @@ class Bucket:
             return fromstring(await answer.document()).findtext("{*}UploadId", "")
 
     async def _join_parts(self, name: str, upload: Mapping[str, str], listing: Body, size: int) -> None:
+        replaced = await self._retry(partial(self._head, name))
         is_repeat = False
 
         async def attempt() -> None:
             nonlocal is_repeat
             # If only the answer was lost, the store has forgotten the upload.
             stored = await self._head(name) if is_repeat else None
-            if stored and stored.size == size:
+            if stored and stored.size == size and (replaced is None or stored.etag != replaced.etag):
                 return
             is_repeat = True
             async with self._send("write", "POST", name, listing, query=upload) as answer:
