@@ -56,6 +56,10 @@ def folder_key(project: str, title: str) -> str:
     return posixpath.normpath(f"project/{project}/{title}" if project else f"host/{title}")
 
 
+def is_host_key(key: str) -> bool:
+    return key.startswith("host/")
+
+
 def excluded_parts(choices: Choices, key: str) -> list[str]:
     """Returns the excluded paths in the folder with this key, as patterns that begin at its top."""
     inside = (each for each, choice in choices.items() if choice == EXCLUDED and each.startswith(f"{key}/"))
@@ -75,6 +79,16 @@ def applications_of(pod: core.Pod) -> frozenset[str]:
     return frozenset(filter(None, (name, metadata.labels.get(PROJECT_LABEL))))
 
 
+def _choice_for(choices: Choices, key: str, *, is_default: bool) -> str | None:
+    """A host folder that is saved only by default is excluded with the nearest chosen path above it."""
+    own = choices.get(key)
+    if own != INCLUDED and is_default and is_host_key(key):
+        while key := key.rpartition("/")[0]:
+            if choices.get(key) in (INCLUDED, EXCLUDED):
+                return EXCLUDED if choices[key] == EXCLUDED else own
+    return own
+
+
 def why_left_out(
     choices: Choices, key: str, writers: Collection[Iterable[str]], by_settings: str, *, is_default: bool
 ) -> str:
@@ -82,7 +96,7 @@ def why_left_out(
 
     `writers` has the `applications_of` each pod. Shared data is saved unless all of them are excluded.
     """
-    choice = choices.get(key)
+    choice = _choice_for(choices, key, is_default=is_default)
     if choice == INCLUDED:
         return ""
     are_excluded = (any(application_key(name) in choices for name in names) for names in writers)

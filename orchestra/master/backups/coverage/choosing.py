@@ -4,13 +4,13 @@ import posixpath
 import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, cast
 
 from google.protobuf.message import Message
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.findings.finding import abbreviate_names
-from orchestra.objects.kinds import NAMESPACE
+from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE
 from orchestra.objects.volumes.backup_choices import (
     AWAITS_CHOICE,
     EXCLUDED,
@@ -19,10 +19,13 @@ from orchestra.objects.volumes.backup_choices import (
     UNDECIDED,
     application_key,
     choices_of,
+    folder_key,
+    is_host_key,
     set_choices,
 )
-from orchestra.objects.volumes.host_paths import is_within
+from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path, is_within
 from orchestra.objects.volumes.inventory import DataSource, data_sources
+from orchestra.objects.volumes.project_paths import project_paths
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import ChooseRequest, Problem
 
@@ -109,15 +112,17 @@ def apply_changes(namespace: core.Namespace, changes: Mapping[str, str | None]) 
     set_choices(namespace, {key: value for key, value in merged.items() if value})
 
 
-def _after(objects: _Objects, changes: Changes) -> _ByKey:
-    """Returns the sources as they would be."""
+def _sources_after(objects: _Objects, changes: Changes) -> list[DataSource]:
     namespaces = []
     for stored in objects[NAMESPACE.resource]:
         namespace = core.Namespace.FromString(stored.SerializeToString())
         apply_changes(namespace, changes.get(namespace.metadata.name, {}))
         namespaces.append(namespace)
-    sources = data_sources({**objects, NAMESPACE.resource: namespaces})
-    return {(each.saved.namespace, each.key): each for each in sources}
+    return data_sources({**objects, NAMESPACE.resource: namespaces})
+
+
+def _after(objects: _Objects, changes: Changes) -> _ByKey:
+    return {(each.saved.namespace, each.key): each for each in _sources_after(objects, changes)}
 
 
 def plan_choice(objects: _Objects, request: ChooseRequest) -> Plan:
@@ -142,8 +147,8 @@ def plan_choice(objects: _Objects, request: ChooseRequest) -> Plan:
             elif target.application in source.applications and source.left_out != IS_EXCLUDED:
                 # Another application writes to it.
                 own.pop(source.key, None)
-            else:
-                # This outlasts the application.
+            elif target.application not in source.applications or not is_host_key(source.key):
+                # This outlasts the application. For a host folder, it would hit other applications inside.
                 own[source.key] = EXCLUDED
     after = _after(objects, changes)
     outcomes = [line for each in targets for line in _outcomes(each, after, includes=request.includes)]
@@ -169,12 +174,23 @@ def _outcomes(target: Target, after: _ByKey, *, includes: bool) -> Iterator[str]
             yield f"Backups leave out {source.description}: {source.left_out}."
 
 
-def newly_covered(inventory: Iterable[DataSource]) -> Changes:
+def newly_covered(objects: _Objects) -> Changes:
     """Returns the marks for the data that 0.7.0 leaves out, and that might now be saved by default."""
     changes: Changes = defaultdict(dict)
-    for source in inventory:
+    # The inventory lacks these paths while their project is down.
+    for config_map in cast("Sequence[core.ConfigMap]", objects[CONFIG_MAP.resource]):
+        for each in project_paths(config_map):
+            if not each.is_in_project and can_hold_data(each.path) and not is_system_path(each.path):
+                changes[each.namespace][folder_key("", each.path)] = UNDECIDED
+    # A mark reveals the folders that were saved as parts of that one.
+    while found := [
+        source
+        for source in _sources_after(objects, changes)
         # A project's folder that its labels leave out counts too: those are gone after `compose down`.
-        if source.is_default or (source.left_out and source.type == "folder"):
+        if source.is_default or (source.left_out and source.type == "folder")
+        if source.key not in changes.get(source.saved.namespace, ())
+    ]:
+        for source in found:
             changes[source.saved.namespace][source.key] = UNDECIDED
     return changes
 

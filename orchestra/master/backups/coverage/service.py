@@ -32,8 +32,8 @@ async def mark_newly_covered(store: Store, items: BackupsService) -> None:
     if await progress.has_full_coverage(store):
         return
     if await progress.has_begun(store):
-        inventory = await asyncio.to_thread(data_sources, await items.inventory_objects())
-        for name, marks in choosing.newly_covered(inventory).items():
+        changes = await asyncio.to_thread(choosing.newly_covered, await items.inventory_objects())
+        for name, marks in changes.items():
             with suppress(NotFound):
                 await items.objects.mutate(NAMESPACE, "", name, partial(_add_marks, marks))
     await progress.note_full_coverage(store)

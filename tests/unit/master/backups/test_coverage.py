@@ -58,7 +58,7 @@ class Cluster:
         return plan
 
     def upgrade(self):
-        choosing.apply_changes(self.namespace, choosing.newly_covered(data_sources(self.objects))["shop"])
+        choosing.apply_changes(self.namespace, choosing.newly_covered(self.objects)["shop"])
 
     def add_nfs_claim(self, name, *, read_only=False):
         reference = {"namespace": "shop", "name": name, "uid": name}
@@ -89,6 +89,47 @@ def test_an_upgrade_uploads_nothing_new_until_the_owner_has_chosen():
     cluster.choose("/mnt/library", includes=True)
     cluster.choose("films", "/mnt/shared/", includes=False)
     assert (cluster.saved.keys(), cluster.problems) == ({"./data", "/mnt/library", "later"}, [])
+
+
+MEDIA = """
+services:
+  browser: {image: a, volumes: [/mnt/media:/m]}
+  films: {image: a, volumes: [/mnt/media/films:/f]}
+  trailers: {image: a, volumes: [/mnt/media/films/trailers:/t]}
+"""
+
+
+def test_an_upgrade_uploads_no_folder_inside_an_undecided_one():
+    cluster = Cluster(MEDIA)
+    cluster.upgrade()
+    assert not cluster.saved
+    cluster.choose("/mnt/media", includes=True)
+    assert (cluster.saved.keys(), cluster.problems) == ({"/mnt/media"}, [])
+    cluster.choose("/mnt/media", includes=False)
+    assert (cluster.saved, cluster.problems) == ({}, [])
+
+
+def test_an_upgrade_uploads_no_folder_of_a_project_that_is_down_meanwhile():
+    cluster = Cluster()
+    cluster.down()
+    origins = [(each, each.data.pop("origins.json", None)) for each in cluster.project]
+    assert any(text for _, text in origins)
+    cluster.upgrade()
+    cluster.up(SHOP)
+    assert cluster.saved.keys() == {"./data"}
+
+
+def test_an_excluded_path_takes_the_folders_inside_it_along_but_an_application_does_not():
+    cluster = Cluster(MEDIA)
+    cluster.choose("/mnt/media", includes=False)
+    assert not cluster.saved
+    cluster.choose("/mnt/media/films", includes=True)
+    assert cluster.saved.keys() == {"/mnt/media/films"}
+    assert cluster.saved["/mnt/media/films"].folder.excludes == []
+
+    cluster = Cluster(MEDIA)
+    cluster.choose("browser", includes=False)
+    assert cluster.saved.keys() == {"/mnt/media/films"}
 
 
 def test_a_project_of_the_last_release_uploads_nothing_that_its_labels_left_out_once_it_is_down():
