@@ -30,6 +30,7 @@ from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods import references, start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.volumes import links
+from orchestra.objects.volumes.host_paths import writable_targets
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.replica_claims import anonymous_volume_of, replica_claims_of
 from orchestra.pb import apps, batch, core, storage
@@ -183,6 +184,7 @@ def plan_down(
         if isinstance(obj, storage.PersistentVolume) and links.sharing_claims(obj)
     }
     in_use |= {("PersistentVolumeClaim", name) for name in shared}
+    only_read = _claims_only_read(workloads)
     others: list[ApiObject] = []
     kept: list[storage.PersistentVolumeClaim] = []
     for obj in objects:
@@ -190,6 +192,9 @@ def plan_down(
         is_data = DATA_LABEL in obj.metadata.labels
         is_removed = is_selected(obj) or (is_data and key in released)
         is_deletable = not is_data or (volumes and is_deletable_volume(obj, project))
+        # An update replaces an NFS volume, so it has no DATA_LABEL. Backups need it all the same.
+        if (claim := _nfs_claim_of(obj)) and claim not in only_read:
+            is_data, is_deletable = True, volumes
         if is_removed and is_deletable and key not in in_use:
             if template_of(obj) is None:
                 others.append(obj)
@@ -197,6 +202,25 @@ def plan_down(
             kept.append(obj)
     stages = [*_stop_order(workloads), others]
     return DownPlan([stage for stage in stages if stage], kept, shared)
+
+
+def _nfs_claim_of(obj: ApiObject) -> str:
+    """Returns the claim's name for either object of a project's NFS volume, and otherwise ""."""
+    if isinstance(obj, storage.PersistentVolume) and obj.spec.persistentVolumeSource.HasField("nfs"):
+        return obj.spec.claimRef.name
+    is_nfs_claim = isinstance(obj, storage.PersistentVolumeClaim) and DATA_LABEL not in obj.metadata.labels
+    return obj.metadata.name if is_nfs_claim else ""
+
+
+def _claims_only_read(workloads: Iterable[ApiObject]) -> set[str]:
+    """Backups leave these out, which they could no longer tell once the workloads are gone."""
+    read: set[str] = set()
+    written: set[str] = set()
+    for spec in filter(None, map(_pod_spec, workloads)):
+        for volume in spec.volumes:
+            name = volume.volumeSource.persistentVolumeClaim.claimName
+            (written if writable_targets(spec, volume.name) else read).add(name)
+    return read - written
 
 
 def _objects_of(project_name: str, namespace: str, existing: Iterable[ApiObject]) -> Iterator[ApiObject]:

@@ -9,7 +9,7 @@ from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.data.folders import present_folder
 from orchestra.compose.conversion.labels import DATA_LABEL, PERMANENT, VOLUME, dns_name
 from orchestra.objects.volumes.project_files import FilesOrigin, store_files
-from orchestra.pb import core
+from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import SmallFile
 
 # A Secret holds 1 MiB, and the index needs some of that.
@@ -31,6 +31,8 @@ def add_saved_files(context: Context) -> None:
     secret = core.Secret(metadata=context.metadata(f"{dns_name(context.project.name)}-compose-files"))
     # After `down`, the files stay as long as the data that they describe.
     kept = {obj.metadata.labels.get(DATA_LABEL) for obj, _ in context.objects.values()}
+    if any(isinstance(obj, storage.PersistentVolumeClaim) for obj, _ in context.objects.values()):
+        kept.add(VOLUME)
     if label := next((each for each in (PERMANENT, VOLUME) if each in kept), ""):
         secret.metadata.labels[DATA_LABEL] = label
     origin = None

@@ -186,3 +186,22 @@ def test_down_leaves_spared_services_with_their_volumes() -> None:
     plan = plan_down("shop", "shop", run(text).stored, volumes=True, spared=["b"])
     assert {obj.metadata.name for stage in plan.stages for obj in stage} == {"a", "a-a"}
     assert [claim.metadata.name for claim in plan.kept_claims] == ["b-b"]
+
+
+def test_down_keeps_an_nfs_volume_that_backups_save() -> None:
+    text = service(
+        "volumes: ['nas:/a']", "volumes: {nas: {driver_opts: {type: nfs, o: addr=nas, device: ':/export'}}}"
+    )
+    storage = {"PersistentVolume", "PersistentVolumeClaim"}
+
+    def left(text: str, *, volumes: bool) -> set[str]:
+        result = run(text, keeps_files=True)
+        plan = plan_down("shop", "shop", result.stored, volumes=volumes, project=result.project)
+        deleted = [obj for stage in plan.stages for obj in stage]
+        return {kind_of(obj).kind for obj in result.stored if obj not in deleted} - {"Namespace"}
+
+    assert left(text, volumes=False) == {*storage, "Secret"}
+    assert not left(text, volumes=True)
+    assert not storage & left(text.replace("nas:/a", "nas:/a:ro"), volumes=False)
+    replaced = _update(run(text), text.replace("addr=nas", "addr=other")).delete_after
+    assert [kind_of(obj).kind for obj in replaced] == ["PersistentVolumeClaim"]
