@@ -225,8 +225,10 @@ class _Folder:
         try:
             return await self._run_copier(call, command, self._real)
         finally:
-            held.remove(self._real)
-            await asyncio.to_thread(remove_tree, Path(self._real, WORK_SUFFIX))
+            try:
+                await asyncio.to_thread(remove_tree, Path(self._real, WORK_SUFFIX))
+            finally:
+                held.remove(self._real)
 
     async def restore(self, call: StreamCall, command: CopyCommand) -> CopyResult:
         if self._real not in self._context.volumes.held_folders or await self._users():
