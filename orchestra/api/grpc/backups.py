@@ -23,7 +23,7 @@ from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_C
 from orchestra.objects.volumes.copies import COPY_FOLDER, Copy, read_copies
 from orchestra.pb import PARSE_ERRORS, storage
 from orchestra.pb import backups_v1_pb2 as pb
-from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
+from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HostFolder
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX, PREFIX, record_of
 from orchestra.store.objects import ObjectStore
 
@@ -159,6 +159,12 @@ class BackupsService:
 
         return await copies.look(hub, self.objects, place, command)
 
+    async def has_folder(self, folder: HostFolder) -> pb.HasVolumeResponse:
+        """Like HasVolume, on the leader. Raises: ApiError."""
+        from orchestra.api.grpc import folder_copies
+
+        return await folder_copies.has_data(self._require_hub(), folder)
+
     async def _export(self, source: "DataSource") -> AsyncGenerator[bytes | pb.ItemPart, None]:
         """Yields a full copy of a volume or a folder. It retries only before the first chunk."""
         request = pb.VolumeInput(volume=source.saved.volume, host_folder=source.folder)
@@ -285,9 +291,7 @@ class BackupsService:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
         if request.HasField("host_folder"):
-            from orchestra.api.grpc import folder_copies
-
-            return await folder_copies.has_data(hub, request.host_folder)
+            return await self.has_folder(request.host_folder)
         for _ in range(_REPORT_ATTEMPTS):
             volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
             has_data = await self._has_data(hub, volume)

@@ -70,6 +70,7 @@ class Collector:
             source = sources[saved]
             source.description = entries.shortened(data.description)
             source.node = data.node
+            source.is_unclaimed = data.is_unclaimed
             source.title = entries.shortened(data.title)
         taken_over = {}
         if job.retried and self._ledger.backups:

@@ -137,6 +137,13 @@ class BackupJob:
         """Whether `orchestra backup enable` has found the location working."""
         return self.restic is not None and bool(self.restic.password)
 
+    @property
+    def volume_access(self) -> MasterAccess | None:
+        """None if the job saves no volumes."""
+        if self.restic is not None and self.restic.volumes:
+            return MasterAccess(self.restic.server, self.restic.credentials)
+        return self.full_copies
+
 
 @dataclass(frozen=True, slots=True)
 class BackupOutcome:

@@ -13,8 +13,8 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.master.backups import progress
 from orchestra.master.backups.coverage.choosing import undecided_problems
 from orchestra.master.backups.enabling import record
-from orchestra.master.backups.ledger import entries, listing
-from orchestra.master.backups.ledger.problems import find_problems, password_problems
+from orchestra.master.backups.ledger import entries, inheritance, listing
+from orchestra.master.backups.ledger.problems import afresh_problems, find_problems, password_problems
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.settings import BackupSettings
 from orchestra.objects.findings.finding import abbreviate_names
@@ -42,14 +42,16 @@ class BackupReporter:
     keys: MasterKeys
     masters: int
     clock: Clock
+    has_folder: inheritance.HasFolder
 
-    async def summary(self, undecided: Callable[[], Awaitable[list[pb.Problem]]]) -> pb.Report:
+    async def summary(self, of_data: Callable[[pb.Ledger], Awaitable[list[pb.Problem]]]) -> pb.Report:
         """Returns a report without notes and sources, from this master's copy of the store."""
         settings, report = await self._settings()
         if settings is not None:
-            await self._add_state(report, settings, await progress.read_ledger(self.store, self.cluster))
+            ledger = await progress.read_ledger(self.store, self.cluster)
+            await self._add_state(report, settings, ledger)
             if settings.volumes:
-                report.problems.extend(await undecided())
+                report.problems.extend(await of_data(ledger))
         return report
 
     async def _settings(self) -> tuple[BackupSettings | None, pb.Report]:
@@ -91,8 +93,10 @@ class BackupReporter:
         if settings is not None:
             await self._add_state(report, settings, ledger)
         inventory = entries.with_absences(await current_inventory(informers), ledger)
+        afresh = {}
         if settings is not None and settings.volumes:
-            report.problems.extend(undecided_problems(inventory))
+            afresh = await inheritance.examine(ledger, inventory, self.has_folder)
+            report.problems.extend([*afresh_problems(ledger, afresh), *undecided_problems(inventory)])
         now = self.clock.wall_ns() // NS_PER_SECOND
         if not report.is_paused:
             report.notes.extend(listing.notes(inventory, ledger, settings, self.masters, now))
@@ -101,7 +105,9 @@ class BackupReporter:
         if request.with_sources:
             activity = report.activity if report.HasField("activity") else None
             report.sources.extend(
-                listing.source_reports(inventory, ledger, settings, activity, now, is_paused=report.is_paused)
+                listing.source_reports(
+                    inventory, ledger, settings, activity, now, afresh, is_paused=report.is_paused
+                )
             )
         return report
 
@@ -122,7 +128,7 @@ class BackupReporter:
             )
         ledger = await progress.read_ledger(self.store, self.cluster)
         for name in request.accepted_sources:
-            if not entries.emptied_sources(ledger, name):
+            if not (entries.emptied_sources(ledger, name) or inheritance.is_inherited(ledger, name)):
                 raise BadRequest(f'`orchestra backup status` does not list "{name[:320]}" as Emptied')
         return pb.BackUpResponse(ticket=await progress.add_request(self.store, request, ledger))
 

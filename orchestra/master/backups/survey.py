@@ -16,7 +16,7 @@ from orchestra.master.backups.outline import StoredContent, fetch_outline
 from orchestra.master.backups.restic.layout import KEYS_ITEM, VolumeInBackup, volumes_in
 from orchestra.master.backups.scratch import check_room
 from orchestra.objects.findings.finding import abbreviate_names
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb.ledger_v1_pb2 import Copy, Destination, Ledger, StoredBackup
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX
 from orchestra.store.persistence.backup_archive import DataArchive
@@ -168,6 +168,9 @@ def _insert(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, 
     ledger.backups.insert(position, backup)
     for saved, source in entries.enroll(ledger, volumes).items():
         data = volumes[saved]
+        if data.folder and source.title == saved.claim:
+            source.title = entries.shortened(data.folder.title)
+            source.description = entries.shortened(describe(saved, data.folder))
         if data.problem:
             if is_newest and not source.error:
                 entries.note_failure(source, data.problem, backup.taken)
@@ -178,7 +181,12 @@ def _insert(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, 
         if not any(copy.taken in same_round and copy.volume == volume for copy in source.copies):
             flaw = entries.shortened(", and ".join(data.flaws))
             copy = Copy(
-                taken=backup.taken, size=data.size, volume=volume, snapshot=_short_id(data), flaw=flaw
+                taken=backup.taken,
+                size=data.size,
+                volume=volume,
+                snapshot=_short_id(data),
+                flaw=flaw,
+                is_unclaimed=source.is_unclaimed,
             )
             entries.add_copy(source, copy)
 

@@ -1,6 +1,7 @@
 """The child process that finishes a scheduled backup, whose file has the store so far."""
 
 import copy
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -10,7 +11,7 @@ from orchestra.master.backups import plan, survey
 from orchestra.master.backups.contents import Contents, contents_of
 from orchestra.master.backups.destinations import BackupDestination, open_destination
 from orchestra.master.backups.job import BackupJob, BackupOutcome, ProbeJob, Traffic, send, serve
-from orchestra.master.backups.ledger import entries, retention
+from orchestra.master.backups.ledger import entries, inheritance, retention
 from orchestra.master.backups.s3.line import Line
 from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.stored_file import read_back, store_file
@@ -43,6 +44,11 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
             ledger.password_failure = entries.shortened(failure)
         if job.is_survey:
             return BackupOutcome(job.backup, ledger=ledger, is_stored=False)
+        is_first = not (job.ledger.backups and stored)
+        if job.volume_access and (is_first or ledger.inherited):
+            from orchestra.master.backups.recovery import predecessors
+
+            await predecessors.review(job, ledger, destination, is_first=is_first)
         restic = None
         if job.restic is not None:
             from orchestra.master.backups.restic.saving import ResticBackup
@@ -68,6 +74,7 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         undecryptable = await restore_on_trial(job.file, job.key_file, job.file.with_name("restored"))
         contents = contents_of(job.file)
         _enter(job, ledger, backup)
+        inheritance.mark_copies(ledger)
         if undecryptable:
             ledger.prune_failure = (
                 f"objects do not decrypt ({len(undecryptable)}): {', '.join(undecryptable[:5])}"
@@ -119,7 +126,7 @@ async def _add_data(
     on_activity: Callable[[Activity], None],
 ) -> bool:
     """Saves the sources and the keys. Returns whether the file is worth storing."""
-    access = job.restic if job.restic is not None and job.restic.volumes else job.full_copies
+    access = job.volume_access
     if restic is not None:
         await restic.save_keys()
     if access is None:
@@ -147,8 +154,7 @@ async def _add_images(
 def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
     """Enters the verified backup, which is in `job.file`."""
     for name in job.request.accepted_sources:
-        for source in entries.emptied_sources(ledger, name):
-            entries.accept_emptied(source, backup.taken)
+        inheritance.accept(ledger, name, backup.taken)
     volumes, lacks = survey.items_of(job.file)
     adopted = next((each for each in ledger.backups if each.taken == backup.taken), None)
     if adopted is not None:
@@ -212,7 +218,12 @@ async def _run_probe(job: ProbeJob) -> BackupOutcome:
 
 
 async def _run(job: BackupJob | ProbeJob) -> None:
-    send(await (_run_probe(job) if isinstance(job, ProbeJob) else run_job(job, send)))
+    if isinstance(job, ProbeJob):
+        send(await _run_probe(job))
+    else:
+        # The leader removes decrypted files from there, even if this process is killed.
+        os.environ["TMPDIR"] = str(job.file.parent.absolute())
+        send(await run_job(job, send))
 
 
 if __name__ == "__main__":

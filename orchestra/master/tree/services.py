@@ -225,6 +225,7 @@ class MasterServices:
             backend.gate.keys,
             len(backend.names()),
             SystemClock(),
+            self._parts.server.backups.has_folder,
         )
 
     async def _backup_switch(self) -> "BackupSwitch":
@@ -271,5 +272,5 @@ class MasterServices:
         setting = Range(BACKUP_SETTING, serializable=True)
         if self._settings.backups is None and not (await self._backend.store.range(setting)).kvs:
             return Report()
-        undecided = partial((await self._backup_coverage()).problems, plane.informers)
-        return await (await self._backup_reporter()).summary(undecided)
+        of_data = partial((await self._backup_coverage()).problems, plane.informers)
+        return await (await self._backup_reporter()).summary(of_data)

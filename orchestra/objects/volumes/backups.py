@@ -92,6 +92,10 @@ class DataSource(NamedTuple):
     use: Use = "running"
     # No setting asks for it, and releases before 0.8.0 have left it out.
     is_default: bool = False
+    # A restore has filled it with the data of another volume.
+    is_restored: bool = False
+    # It is a volume whose claim was deleted, and so has the name of any later claim.
+    is_unclaimed: bool = False
 
     @property
     def title(self) -> str:

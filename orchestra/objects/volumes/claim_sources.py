@@ -155,6 +155,7 @@ class _VolumeData:
         why = backup_choices.why_left_out(
             choices, key, self._applications, self._why_unwanted(), is_default=is_default
         )
+        awaits_data = self._claim is not None and volumes.RESTORING in self._claim.metadata.annotations
         return DataSource(
             saved,
             "volume",
@@ -166,6 +167,8 @@ class _VolumeData:
             frozenset().union(*self._applications),
             backups.most_active(each.use for each in self._users),
             is_default,
+            is_restored=volumes.RESTORED_FROM in self._volume.metadata.annotations and not awaits_data,
+            is_unclaimed=self._claim is None,
         )
 
     def _as_folder(self, source: DataSource, *, is_first: bool) -> DataSource:

@@ -204,21 +204,28 @@ async def test_an_open_cluster_encrypts_its_backups_and_later_the_setting(folder
 async def test_a_rebuilt_cluster_restores_from_the_old_series_and_not_from_a_neighbour(bucket, tmp_path):
     line = enabling(Backups(bucket, tmp_path))
     async with site_of() as old:
-        (data,) = await filled_claims(old, tmp_path, "a")
+        data, _ = await filled_claims(old, tmp_path, "a", "b")
         content = (data / "rows").read_bytes()
         await old.type("create namespace shop")
         await old.type("create secret generic login -n shop --from-literal=password=old")
         await old.type("create deployment web -n shop --image=none --replicas=0")
         await old.type(line)
     async with site_of() as site, site_of() as neighbour:
-        (data,) = await filled_claims(site, tmp_path, "a")
-        (data / "rows").write_text("fresh")
+        data, other = await filled_claims(site, tmp_path, "a", "b")
+        (data / "rows").write_bytes(bytes(len(content)))
+        (other / "rows").write_text("fresh")
         await filled_claims(neighbour, tmp_path, "a")
         await neighbour.type(line)
         await site.type(line)
+        assert "`orchestra backup restore volume/a -n default`" in await site.type("backup status", 1)
+        await site.type("backup now --accept b")
+        assert "volume/b" not in await site.type("backup status", 1)
+        await site.type("backup restore b")
+        assert (other / "rows").read_text() == "fresh"
         assert "claim default/a: it was created again" in await site.type("backup restore", 1)
         await site.type("backup restore a")
         assert (data / "rows").read_bytes() == content
+        await site.type("backup status")
         assert "--series chooses the backups of another cluster" in await site.type("backup list")
         await site.type("backup restore shop")
         assert (await site.client.get("secret", "shop", "login")).data["password"] == b"old"

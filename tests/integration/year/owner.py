@@ -145,15 +145,20 @@ class Operator:
             said, _ = await process.communicate()
         assert process.returncode == 0, said
 
+    async def advice_on(self, application):
+        """Waits until `status` advises a restore. Returns its exit code, and each line's first command."""
+        pattern = rf"`orchestra ((?:backup|volume) restore [^`]*-n {application.name}\b[^`]*)`"
+        code, text = await until(self.status, lambda said: re.search(pattern, said[1]))
+        print(text)
+        return code, [found[1] for line in text.splitlines() if (found := re.search(pattern, line))]
+
     async def follow_advice(self, waiting):
         """Runs the restore that `status` advises first for each of these applications."""
         for application in waiting:
-            pattern = rf"`orchestra ((?:backup|volume) restore [^`]*-n {application.name}\b[^`]*)`"
-            code, text = await until(self.status, lambda said, pattern=pattern: re.search(pattern, said[1]))
-            print(text)
+            code, commands = await self.advice_on(application)
             assert code != 0
-            for found in filter(None, (re.search(pattern, line) for line in text.splitlines())):
-                await self.desk.type(found[1])
+            for command in commands:
+                await self.desk.type(command)
 
     async def confirm_kept_volumes(self):
         """Gives the volumes that a new cluster has found on its nodes to the claims of their names."""

@@ -171,11 +171,19 @@ async def rebuild_from_the_bucket(operator, rng):
     deployed = rng.sample(operator.applications, 3)
     await operator.desk.type("apply -f class.yaml")
     for application in deployed:
+        if application.has_folder:
+            operator.folder(application).write("data/.gitkeep", "")
         await operator.deploy(application)
         await operator.rows_in(application, 0)
+        code, _ = await operator.advice_on(application)
+        assert code == 1
+    # The fresh databases are as large as the old ones.
+    await operator.desk.type("backup now")
+    assert (await operator.desk.type("backup status", code=1)).out.count("Emptied") >= len(deployed)
     assert "backup restore" in (await operator.desk.type("backup restore", code=1)).err
     for application in operator.applications:
         await operator.desk.type(f"backup restore {application.name}")
+    assert "Emptied" not in (await operator.desk.type("backup status")).out
     await operator.check_and_write()
     await operator.back_up()
 

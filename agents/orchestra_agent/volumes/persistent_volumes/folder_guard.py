@@ -102,7 +102,7 @@ class FolderGuard(Actor):
     async def check(self, pod: core.Pod) -> set[str]:
         """Call it before each start of a container. Raises: VolumeFailure, NotKnownYet, OSError.
 
-        Returns the real paths that begin afresh, as their owner has chosen.
+        Returns the real paths that begin afresh: for the first time, or as their owner has chosen.
         """
         afresh = set()
         failures = []
@@ -209,7 +209,9 @@ class FolderGuard(Actor):
         self._add_writer(folder, pod, use, contents)
         folder.is_closing = False
         folder.record = folder_records.refreshed(folder.record, contents, folder.found or (), is_closed=False)
-        return own.approval == folder_records.START_EMPTY and not contents.file_count
+        # A checkout has placeholders such as `.gitkeep`, and a rebuilt cluster has no record.
+        is_unknown = not (own.approval or own.directory)
+        return (is_unknown or own.approval == folder_records.START_EMPTY) and not contents.file_count
 
     def _add_writer(self, folder: _Folder, pod: core.Pod, use: FolderUse, before: Contents) -> None:
         with contextlib.suppress(NotKnownYet):

@@ -10,7 +10,9 @@ from orchestra.api.grpc.backups import BackupsService
 from orchestra.base.errors import ApiError, BadRequest, NotFound
 from orchestra.master.backups import progress
 from orchestra.master.backups.coverage import choosing
+from orchestra.master.backups.ledger import inheritance
 from orchestra.master.backups.ledger.entries import name_of
+from orchestra.master.backups.ledger.problems import afresh_problems
 from orchestra.master.backups.reporting import current_inventory
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.objects.volumes.backup_choices import AWAITS_CHOICE, CHOICES, UNDECIDED, choices_of
@@ -24,7 +26,9 @@ from orchestra.store.kv.contract import Store
 _MEASURE_SECONDS: Final = 5
 _PREVIEW_SECONDS: Final = 25
 _CONCURRENT_LOOKS_MAX: Final = 8
-_CACHE_SECONDS: Final = 10
+# Problems are reused for this many times as long as it took to find them, up to so many seconds.
+_CACHE_FACTOR: Final = 100
+_CACHE_SECONDS_MAX: Final = 10
 
 
 async def mark_newly_covered(store: Store, items: BackupsService) -> None:
@@ -46,8 +50,10 @@ def _add_marks(marks: dict[str, str | None], namespace: core.Namespace) -> None:
 class Coverage:
     def __init__(self, items: BackupsService) -> None:
         self._items = items
-        # The problems, with the annotations for which they were found, and the time.
-        self._cached: tuple[list[pb.Problem], list[str], float] = ([], [], 0)
+        self._problems: list[pb.Problem] = []
+        # The annotations and the ledger's entries for which they were found, and when they expire.
+        self._inputs: list[str | pb.Inherited] = []
+        self._expiry = 0.0
 
     async def choose(self, request: pb.ChooseRequest, informers: Informers) -> pb.ChooseResponse:
         if not request.names:
@@ -85,19 +91,21 @@ class Coverage:
         )
         return pb.Preview(rows=sorted(rows, key=lambda row: (row.source.namespace, row.source.title)))
 
-    async def problems(self, informers: Informers) -> list[pb.Problem]:
-        """Returns `undecided_problems`. It is asked every second, and so seldom lists the data."""
-        texts = [each.metadata.annotations.get(CHOICES, "") for each in informers.of(NAMESPACE).list()]
-        texts = [each for each in texts if UNDECIDED in each]
-        if not texts:
+    async def problems(self, informers: Informers, ledger: pb.Ledger) -> list[pb.Problem]:
+        """Returns the problems that need the inventory. It is asked every second, and so caches them."""
+        texts = (each.metadata.annotations.get(CHOICES, "") for each in informers.of(NAMESPACE).list())
+        inputs: list[str | pb.Inherited] = [*(each for each in texts if UNDECIDED in each), *ledger.inherited]
+        if not inputs:
             return []
-        if texts != self._cached[1] or time.monotonic() > self._cached[2] + _CACHE_SECONDS:
-            self._cached = (
-                choosing.undecided_problems(await current_inventory(informers)),
-                texts,
-                time.monotonic(),
-            )
-        return self._cached[0]
+        began = time.monotonic()
+        if inputs != self._inputs or began > self._expiry:
+            inventory = await current_inventory(informers)
+            afresh = await inheritance.examine(ledger, inventory, self._items.has_folder)
+            self._problems = [*afresh_problems(ledger, afresh), *choosing.undecided_problems(inventory)]
+            self._inputs = inputs
+            now = time.monotonic()
+            self._expiry = now + min(_CACHE_FACTOR * (now - began), _CACHE_SECONDS_MAX)
+        return self._problems
 
 
 def _row(data: DataSource) -> pb.Preview.Row:

@@ -180,17 +180,18 @@ def _evaluate(source: Source, copy: Copy) -> None:
                     each.replaced = copy.taken
 
 
+def is_named(source: Source, name: str) -> bool:
+    """Whether a source has this NAMESPACE/NAME or NAMESPACE/TITLE."""
+    return name in (name_of(source), f"{source.namespace}/{source.title}")
+
+
 def emptied_sources(ledger: Ledger, name: str) -> list[Source]:
-    """Returns the emptied sources with this NAMESPACE/NAME or NAMESPACE/TITLE."""
-    return [
-        source
-        for source in ledger.sources
-        if is_emptied(source) and name in (name_of(source), f"{source.namespace}/{source.title}")
-    ]
+    return [source for source in ledger.sources if is_emptied(source) and is_named(source, name)]
 
 
 def accept_emptied(source: Source, now: int) -> None:
     """Makes the newest copy the measure for later ones."""
+    source.accepted = now
     if is_emptied(source):
         for each in (*best_copies(source.copies), *last_saved(source)):
             each.replaced = now

@@ -1,6 +1,7 @@
 """Lists all persistent data with its last good backup, or with the reason why it has none."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final
 
 from orchestra.master.backups.ledger import entries, mounts, turns
 from orchestra.master.backups.ledger.problems import REMEMBERED_SECONDS, restore_command, shrinkage, time_text
@@ -12,6 +13,8 @@ from orchestra.objects.volumes.claim_sources import UNREADABLE
 from orchestra.objects.volumes.inventory import DataSource
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, Source, SourceReport
 
+_PENDING: Final = "Pending", "the next backup will have it"
+
 
 def source_reports(
     inventory: Sequence[DataSource],
@@ -19,10 +22,14 @@ def source_reports(
     settings: BackupSettings | None,
     activity: Activity | None,
     now: int,
+    afresh: Mapping[str, bool],
     *,
     is_paused: bool = False,
 ) -> list[SourceReport]:
-    """Returns a row for each source that exists, and for each deleted one that still has a backup."""
+    """Returns a row for each source that exists, and for each deleted one that still has a backup.
+
+    `afresh` is from `inheritance.examine`.
+    """
     matched = entries.match(ledger, [data.saved for data in inventory])
     rows = []
     for data in inventory:
@@ -33,6 +40,11 @@ def source_reports(
             row.reason = why
         elif activity is not None and activity.source == entries.name_of(data.saved):
             row.state = "Saving"
+        elif afresh.get(entries.name_of(data.saved)):
+            row.state = "Emptied"
+            row.reason = "it began empty, and an earlier series has its data"
+        elif entries.name_of(data.saved) in afresh and entries.is_emptied(source):
+            row.state, row.reason = _PENDING
         else:
             row.state, row.reason = _state(source, data, now)
         rows.append(row)
@@ -63,6 +75,10 @@ def _row(ledger: Ledger, source: Source, full_name: str, about: DataSource | Sou
         row.good_name = Backup(good.taken, ledger.series).name
         row.good_time = good.taken
         row.good_size = good.size
+    elif old := next((each for each in ledger.inherited if entries.name_of(each.source) == full_name), None):
+        row.good_name = Backup(old.taken, old.series).name
+        row.good_time = old.taken
+        row.good_size = old.size
     return row
 
 
@@ -91,7 +107,7 @@ def _state(source: Source, data: DataSource, now: int) -> tuple[str, str]:
     if source.HasField("damage"):
         return "Damaged", source.damage.text
     if not source.copies or source.gone_since or source.volume != data.saved.volume:
-        return "Pending", "the next backup will have it"
+        return _PENDING
     if entries.is_emptied(source):
         return "Emptied", f"it {shrinkage(source)}"
     flaw = source.copies[-1].flaw

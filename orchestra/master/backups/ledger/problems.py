@@ -1,12 +1,13 @@
 """Words the problems of scheduled backups, for `status`, `doctor`, the dashboard and notifications."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 from orchestra.master.backups.ledger.entries import best_copies, is_emptied, last_good, name_of
 from orchestra.master.backups.ledger.mounts import looks_mistyped, looks_unmounted
+from orchestra.master.backups.plan import Backup
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.printers.ages import human_duration
@@ -35,8 +36,9 @@ def find_problems(
         *_incomplete(ledger, sources, now),
         *_of_destination(ledger, now),
     ]
+    inherited = {name_of(each.source) for each in ledger.inherited}
     for source in sources:
-        found += _of_source(source, now)
+        found += _of_source(source, now, is_inherited=name_of(source) in inherited)
     # Two volumes of one claim have one name.
     return sorted({each.id: each for each in found}.values(), key=lambda each: each.is_warning)
 
@@ -47,6 +49,21 @@ def restore_command(source: Source) -> str:
         return f"`orchestra backup restore {source.title} dump -n {source.namespace} --output .`"
     name = source.title if source.title.startswith((".", "/")) else source.claim
     return missing_data.restore_command(source.namespace, name)
+
+
+def afresh_problems(ledger: Ledger, afresh: Mapping[str, bool]) -> Iterator[Problem]:
+    """Yields the sources that lack their inherited data. `afresh` is from `inheritance.examine`."""
+    for inherited in ledger.inherited:
+        source = inherited.source
+        name = name_of(source)
+        if afresh.get(name):
+            backup = Backup(inherited.taken, inherited.series).name
+            accept = f"orchestra backup now --accept {name}"
+            yield Problem(
+                id=f"backups/afresh/{name}",
+                text=f"In this cluster, {source.description} began empty. Its data is in {backup}.",
+                remedy=f"Run {restore_command(source)}. To keep the new data instead, run `{accept}`.",
+            )
 
 
 def password_problems(ledger: Ledger) -> Iterator[Problem]:
@@ -167,7 +184,7 @@ def _of_destination(ledger: Ledger, now: int) -> Iterator[Problem]:
         yield Problem(id="backups/not-pruned", text=text, remedy=_RUN_AGAIN, is_warning=True)
 
 
-def _of_source(source: Source, now: int) -> Iterator[Problem]:
+def _of_source(source: Source, now: int, *, is_inherited: bool) -> Iterator[Problem]:
     name = name_of(source)
     subject = source.description
 
@@ -185,7 +202,7 @@ def _of_source(source: Source, now: int) -> Iterator[Problem]:
     if source.copies and source.copies[-1].flaw and not is_emptied(source):
         text = f"The newest backup of {subject} {source.copies[-1].flaw} ({age()})."
         yield Problem(id=f"backups/flawed/{name}", text=text, remedy=_RUN_AGAIN, is_warning=True)
-    if is_emptied(source):
+    if is_emptied(source) and not is_inherited:
         remedy = f"If that is intended, run `orchestra backup now --accept {name}`."
         if best_copies(source.copies):
             remedy += f" Otherwise, {restore_command(source)} brings the data back."

@@ -90,8 +90,11 @@ class Catalog:
             each.metadata.name for each in live if RESTORED_FROM in each.metadata.annotations
         }
         self.histories = history.histories(ledgers, int(time.time()), own.born)
+
+    def require_backups(self) -> None:
         if not self.backups:
-            which = f"of the series {selection.series}" if selection.series else "of this cluster"
+            wanted = self._job.request.selection.series
+            which = f"of the series {wanted}" if wanted else "of this cluster"
             raise OrchestraError(
                 f"{self._job.location} has no backups {which}. {self.other_series()}".strip()
             )
@@ -136,7 +139,7 @@ class Catalog:
         command = f"orchestra backup restore {Subject(VOLUME, *name)}"
         newest = of_source.versions[-1]
         if newest != version:
-            state = "has much less data" if newest.is_emptied else "may be inconsistent or incomplete"
+            state = "lacks its earlier data" if newest.is_emptied else "may be inconsistent or incomplete"
             self.restore.reporter.warn(
                 f"Warning: the newest backup of {title} {state}, so `{command}` takes that of "
                 f"{time_text(version.backup.taken)}, unless it has --at={time_text(newest.backup.taken)}"

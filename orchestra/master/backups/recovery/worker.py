@@ -50,6 +50,7 @@ async def _run(job: RecoveryJob, restore: Restore) -> None:
         restore.progress.begin("reading the list of backups")
         catalog = Catalog(job, restore, destination, files)
         await catalog.load()
+        catalog.require_backups()
         if job.verb == "list":
             for source in await listing.list_sources(catalog, selection):
                 send(source)

@@ -1,9 +1,10 @@
 """Lists the backups of each source in a destination, and chooses among them."""
 
+import itertools
 import tempfile
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,6 +17,7 @@ from orchestra.master.backups.ledger.retention import COPIES_MAX
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.progress import LEDGER_KEY
 from orchestra.master.backups.restoring.request import Reporter
+from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes.backups import SavedVolume
 from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
@@ -23,7 +25,7 @@ from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 
 # Data that starts afresh beside older backups counts as emptied for at most this long. After that the owner
-# has evidently accepted it, and no ledger could record so, because the two are in different entries.
+# has evidently accepted it.
 _DOUBT_SECONDS: Final = 30 * 86400
 
 
@@ -116,12 +118,34 @@ def histories(ledgers: Iterable[Ledger], now: int, born: int = 0) -> dict[Source
     for ledger in ledgers:
         for source in ledger.sources:
             if source.copies and source.claim:
-                found[name_of(entries.saved_as(source))].append((ledger.series, source))
+                found[name_of(entries.saved_as(source))].extend(
+                    (ledger.series, each) for each in _tenures(source)
+                )
     return {name: _joined(parts, now, born) for name, parts in found.items()}
 
 
+def _tenures(source: Source) -> Iterator[Source]:
+    """Splits an entry wherever a claim has got its retained volume back."""
+    copies = list(source.copies)
+    starts = [
+        at for at in range(1, len(copies)) if copies[at - 1].is_unclaimed and not copies[at].is_unclaimed
+    ]
+    for start, end in itertools.pairwise([0, *starts, len(copies)]):
+        part = copy_of(source)
+        del part.copies[end:]
+        del part.copies[:start]
+        yield part
+
+
 def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History:
-    ordered = sorted(parts, key=lambda part: part[1].copies[0].taken)
+    claimed = [copy.taken for _, source in parts for copy in source.copies if not copy.is_unclaimed]
+    last_claimed = max(claimed, default=0)
+
+    def rank(first: Copy) -> tuple[bool, int]:
+        """A volume without its claim does not take the place of one that has had the claim since."""
+        return not first.is_unclaimed or first.taken > last_claimed, first.taken
+
+    ordered = sorted(parts, key=lambda part: rank(part[1].copies[0]))
     versions: list[Version] = []
     best: list[Copy] = []
     for series, source in ordered:
@@ -131,7 +155,8 @@ def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History
         best = [each for each in best if each.taken < start]
         is_in_doubt = bool(best) and now <= max(best[-1].taken, born) + _DOUBT_SECONDS
         for copy in source.copies:
-            is_in_doubt = is_in_doubt and _is_emptied_after(best[-1], copy)
+            is_accepted = 0 < source.accepted <= copy.taken
+            is_in_doubt = is_in_doubt and not is_accepted and _is_emptied_after(best[-1], copy)
             is_emptied = is_in_doubt or copy.is_emptied
             volume, _, origins = copy.volume.partition(" ")
             saved = entries.saved_as(source)._replace(volume=volume)
