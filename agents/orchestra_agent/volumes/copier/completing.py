@@ -20,7 +20,7 @@ from orchestra.base.restic.snapshot_files import SnapshotFiles
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra_agent.volumes.copier import tree
 
-# With these errors a node refuses a special file or some metadata for good. Any other ends the restore.
+# With these errors a node permanently refuses a special file or some metadata. Any other ends the restore.
 _REFUSALS: Final = (
     errno.EPERM, errno.EACCES, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL, errno.ERANGE, errno.E2BIG,
     errno.EOVERFLOW, errno.ENAMETOOLONG,
