@@ -186,9 +186,8 @@ async def _wait_for_backup(session: Session, ticket: int, before: pb.Report) -> 
             report = await _follow(session, ticket)
     except TimeoutError:
         raise OrchestraError("the backup has not ended in time: see `orchestra backup status`") from None
-    # The backup has all that was chosen.
-    of_data = "backups/undecided", "backups/afresh/"
-    code = _exit_code(each for each in report.problems if not each.id.startswith(of_data))
+    # Data that began afresh is saved as it is now.
+    code = _exit_code(each for each in report.problems if not each.id.startswith("backups/afresh/"))
     if report.last_name not in ("", before.last_name):
         remark = ", which is incomplete" if code else ""
         session.print_line(printable(f"Saved {report.destination}/{report.last_name}{remark}"))

@@ -120,7 +120,7 @@ async def test_a_cluster_with_earlier_backups_awaits_a_choice_for_its_host_paths
         await load_progress(master.backend.store, master.backend.cluster_id(), ())
     flags = f"--backup-to={folder.text}", "--backup-volumes", RARELY
     async with secure_master(tmp_path / "m1", *flags) as master:
-        await said(master, "backup now")
+        assert "which is incomplete" in await said(master, "backup now", 1)
         await master.client(NO_CREDENTIALS).create(application("later"))
         output = await until(lambda: said(master, "backup status", 1), lambda found: "/srv/later" in found)
         assert "Problem: Backups lack the path /srv/films in namespace default. Earlier" in output
