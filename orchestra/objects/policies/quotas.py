@@ -22,6 +22,7 @@ from orchestra.objects.kinds import (
     kind_of,
 )
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.pods.references import FOLDER_RECORDS
 from orchestra.objects.pods.resources import RequestsOrLimits, amounts_of, pod_amounts
 from orchestra.objects.policies.amounts import Amounts, from_integers, in_shortest_format, parse_amounts
 from orchestra.objects.policies.scopes import in_scope
@@ -205,6 +206,9 @@ def usage_may_differ(old: Any, new: Any) -> bool:
 def _usage(quota: core.ResourceQuota, obj: ApiObject, now_ns: int) -> Amounts:
     """Returns how much one object uses of the resources that the quota limits."""
     if not in_scope(quota, obj) or (isinstance(obj, core.Pod) and is_silent_original(obj)):
+        return {}
+    if isinstance(obj, core.ConfigMap) and obj.metadata.name == FOLDER_RECORDS:
+        # A full quota must not leave the namespace's data unguarded.
         return {}
     kind = kind_of(obj)
     used = {_count_resource_name(kind): _ONE, kind.resource: _ONE}
