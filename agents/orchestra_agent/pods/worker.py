@@ -17,7 +17,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED
 from orchestra.objects.pods.readiness import is_marked_node_lost, is_ready, readiness_gate_statuses
-from orchestra.objects.pods.references import FOLDER_RECORDS, config_references
+from orchestra.objects.pods.references import FOLDER_RECORDS, config_references, needs_folder_records
 from orchestra.objects.pods.static_pods import is_static
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -387,7 +387,8 @@ class PodWorker(MessageActor[Message]):
             kind, namespace, name = key
             if namespace != self._pod.metadata.namespace:
                 return
-            if name != FOLDER_RECORDS and (kind, name) not in config_references(self._pod):
+            is_records = name == FOLDER_RECORDS and needs_folder_records(self._pod)
+            if not is_records and (kind, name) not in config_references(self._pod):
                 return
         self._sources_changed()
 

@@ -28,7 +28,7 @@ RESTORED: Final = "restored"
 PLACEHOLDER: Final = re.compile(
     r"\.(git(keep|ignore)?|keep|empty|placeholder|DS_Store)|lost\+found|README(\.md|\.txt)?"
 )
-# A node reads at most this many names in a folder.
+# A node samples this many names of a folder, and counts no further.
 NAMES_MAX: Final = 500
 _SAMPLE_SIZE: Final = 8
 _USES_MAX: Final = 16
@@ -48,7 +48,7 @@ class Contents(NamedTuple):
     directory: str = ""
     # The hashes of the files' relative paths, the shallowest first, without placeholders such as `.gitkeep`.
     files: tuple[str, ...] = ()
-    # Whether the folder has more than NAMES_MAX names, or parts that the node may not read.
+    # Whether the folder has more names than were read. With no files, the node may not read all of it.
     has_more: bool = False
     # The machine's boot ID, and whether a reboot empties the path.
     boot: str = ""
@@ -56,7 +56,7 @@ class Contents(NamedTuple):
 
     @property
     def file_count(self) -> int:
-        return NAMES_MAX if self.has_more else len(self.files)
+        return NAMES_MAX if self.has_more else min(len(self.files), NAMES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,13 +168,12 @@ def why_missing(record: FolderRecord, contents: Contents, *, is_in_use: bool = F
     if not contents.files:
         return "is empty"
     present = set(contents.files)
-    if record.written:
-        has_files = not present.isdisjoint(record.written)
-    else:
-        has_files = is_same_directory or 2 * len(present.intersection(record.found)) > len(record.found)
+    has_found = 2 * len(present.intersection(record.found)) > len(record.found)
+    has_files = not present.isdisjoint(record.written) if record.written else is_same_directory or has_found
     # A build or an import replaces files with others. A new checkout, or a bare mount point, only lacks some.
     is_same_disk = disk_of(contents.directory) == disk_of(record.directory)
-    is_replaced = is_same_disk and contents.file_count >= record.file_count
+    may_be_checkout = has_found and record.file_count >= NAMES_MAX
+    is_replaced = is_same_disk and contents.file_count >= record.file_count and not may_be_checkout
     return "" if has_files or is_replaced else "lacks the files that it had"
 
 
@@ -224,13 +223,10 @@ def refreshed(
         former_path="",
         approval="",
     )
-    if contents.has_more and record.file_count:
+    if contents.has_more and not contents.files and record.file_count:
         return replace(accepted, file_count=NAMES_MAX)
     written = [each for each in contents.files if each in record.written or each not in found]
-    if contents.has_more:
-        # Of a part of the names, it is not known which are new.
-        written = []
-    others = [each for each in contents.files if each not in written]
+    others = [each for each in contents.files if each in found and each not in record.written]
     sampled = replace(accepted, written=_sample(record.written, written), found=_sample(record.found, others))
     is_unchanged = (sampled.written, sampled.found) == (record.written, record.found)
     is_count_good = 0 < record.file_count <= 2 * contents.file_count
@@ -251,12 +247,16 @@ def put(config_map: core.ConfigMap, record: FolderRecord) -> None:
     config_map.data[record.key] = record.encode()
 
 
-def apply_report(config_map: core.ConfigMap, reported: FolderRecord) -> bool:
-    """Stores a node's record. Returns False if it is outdated. Raises: TooManyRecords."""
+def apply_report(config_map: core.ConfigMap, reported: FolderRecord, identities: Collection[str]) -> bool:
+    """Stores a node's record. Returns False if it is outdated. Raises: TooManyRecords.
+
+    identities: those of the node's pods at the path. Any other would let it attract a workload.
+    """
     records = {each.key: each for each in read_records(config_map)}
     old = records.pop(reported.key, FolderRecord(reported.node, reported.path, epoch=reported.epoch))
     if old.epoch != reported.epoch:
         return False
+    reported = replace(reported, uses=tuple(it for it in reported.uses if it in old.uses or it in identities))
     if reported.missing:
         put(config_map, replace(reported, title=old.title, remedy=old.remedy))
     else:

@@ -25,7 +25,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX, work_folder_of
 from orchestra_agent.volumes.copier.live.measuring import measure
-from orchestra_agent.volumes.persistent_volumes.folder_contents import read_contents
+from orchestra_agent.volumes.persistent_volumes.folder_contents import search_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
 from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
 
@@ -144,7 +144,7 @@ class _Folder:
             # A tenant may have written the record.
             if not is_within(real, self._real):
                 continue
-            if why := folder_records.why_missing(record, read_contents(real)):
+            if why := folder_records.why_missing(record, search_contents(real, [record])):
                 return f"{record.path} {why}"
         return ""
 

@@ -5,13 +5,13 @@ import os
 import re
 import stat
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from orchestra.objects.volumes.folder_records import NAMES_MAX, PLACEHOLDER, Contents
+from orchestra.objects.volumes.folder_records import NAMES_MAX, PLACEHOLDER, Contents, FolderRecord
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
 from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX
@@ -22,9 +22,22 @@ _NO_DATA: Final = re.compile(
     rf"|.*(\.(pid|lock|sock|tmp)|-(wal|shm|journal)|{re.escape(WORK_SUFFIX)}|{re.escape(ASIDE_INFIX)}.*)",
     re.S,
 )
+# Both parts are needed, because databases have files such as `000003.log` and `log/log.1` too.
+_LOG_FILE: Final = re.compile(r".*/logs?/[^/]*[a-z][^/]*\.log([.-][^/]*)?", re.S)
+# With more names, one of them would too often have the short hash of a recorded one.
+_SEARCHED_NAMES_MAX: Final = 20_000
 
 
-def read_contents(path: str, *, older_than: float | None = None) -> Contents:
+def search_contents(path: str, records: Iterable[FolderRecord]) -> Contents:
+    """Reads more of a large folder if it is not the recorded directory. Raises: OSError."""
+    contents = read_contents(path)
+    directories = {each.directory for each in records if each.file_count}
+    if contents.has_more and directories and contents.directory not in directories:
+        return read_contents(path, names_max=_SEARCHED_NAMES_MAX)
+    return contents
+
+
+def read_contents(path: str, *, older_than: float | None = None, names_max: int = NAMES_MAX) -> Contents:
     """`older_than` leaves out the files that have changed since this Unix time. Raises: OSError."""
     try:
         status = os.stat(path)
@@ -39,14 +52,14 @@ def read_contents(path: str, *, older_than: float | None = None) -> Contents:
         return contents._replace(files=(_hash(""),) if status.st_size else ())
     files = []
     try:
-        entries = list(islice(_entries(path), NAMES_MAX + 1))
+        entries = list(islice(_entries(path), names_max + 1))
     except PermissionError:
         return contents._replace(has_more=True)
     for entry in entries:
         is_file = entry.is_file(follow_symlinks=False) or entry.is_symlink()
         if is_file and (older_than is None or _is_older(entry, older_than)):
             files.append(_hash(entry.path.removeprefix(path)))
-    return contents._replace(files=tuple(files), has_more=len(entries) > NAMES_MAX)
+    return contents._replace(files=tuple(files), has_more=len(entries) > names_max)
 
 
 def set_aside_copy(path: str) -> str:
@@ -72,6 +85,8 @@ def _entries(path: str) -> Iterator[os.DirEntry[str]]:
             for entry in (each for each in listing if not _NO_DATA.fullmatch(each.name)):
                 if entry.is_dir(follow_symlinks=False):
                     folders.append(entry.path)
+                elif _LOG_FILE.fullmatch(entry.path):
+                    continue
                 yield entry
 
 

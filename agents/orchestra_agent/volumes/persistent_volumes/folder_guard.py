@@ -27,8 +27,12 @@ from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import ConfigCache, ConfigKey, NotKnownYet
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.folder_contents import read_contents, set_aside_copy
-from orchestra_agent.volumes.persistent_volumes.host_folders import mounts_of
+from orchestra_agent.volumes.persistent_volumes.folder_contents import (
+    read_contents,
+    search_contents,
+    set_aside_copy,
+)
+from orchestra_agent.volumes.persistent_volumes.host_folders import HostMount, mounts_of
 
 log = get_logger("agent.volumes")
 
@@ -38,6 +42,8 @@ _READ_SECONDS_MIN: Final = 0.25
 _READ_EMPTY_SECONDS_MAX: Final = 5.0
 _READ_SECONDS_MAX: Final = 60.0
 _READ_MISSING_SECONDS: Final = 0.5
+# A search for missing files may be long, and takes at most this share of the time.
+_SEARCH_SHARE_MAX: Final = 0.1
 _RESEND_MS: Final = 2_000
 _RESEND_MAX_MS: Final = 300_000
 # How long a pod's start or end waits for the store to answer a report.
@@ -51,7 +57,7 @@ class _Folder:
     namespace: str
     record: FolderRecord
     pods: dict[str, core.Pod] = field(default_factory=dict)
-    # The uids of the pods that write here, and of those of them that have a running container.
+    # The uids of the pods that keep data here, and of all that may write here and have a running container.
     writers: set[str] = field(default_factory=set)
     running: set[str] = field(default_factory=set)
     # The files that were there before the pods. It is None until a writer may start.
@@ -64,6 +70,14 @@ class _Folder:
     started: float = 0.0
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+def _pause_seconds(folder: _Folder, read_at: float, read_seconds: float) -> float:
+    """Returns the time between a folder's last read, which took `read_seconds`, and its next."""
+    if folder.record.missing:
+        return min(max(read_seconds / _SEARCH_SHARE_MAX, _READ_MISSING_SECONDS), _READ_SECONDS_MAX)
+    limit = _READ_SECONDS_MAX if folder.record.file_count else _READ_EMPTY_SECONDS_MAX
+    return min(max((read_at - folder.started) / 4, _READ_SECONDS_MIN), limit)
 
 
 class FolderGuard(Actor):
@@ -141,7 +155,8 @@ class FolderGuard(Actor):
         """Notes whether a pod has a running container."""
         for folder in (each for each in self._folders.values() if uid in each.pods):
             if is_running:
-                folder.running.add(uid)
+                if HostMount(folder.record.path, True) in mounts_of(folder.pods[uid], self._catalog):
+                    folder.running.add(uid)
             elif uid in folder.running:
                 folder.running.remove(uid)
                 folder.is_closing = not folder.running
@@ -162,6 +177,7 @@ class FolderGuard(Actor):
                 await self._wait_for_store(partial(self._is_stored, folder))
             folder.pods.pop(uid, None)
             folder.writers.discard(uid)
+            folder.new_uses &= {use.identity for pod in folder.pods.values() for use in self._uses_of(pod)}
             if not folder.pods:
                 self._folders.pop((folder.namespace, folder.record.path), None)
                 folder.changed.set()
@@ -182,7 +198,8 @@ class FolderGuard(Actor):
     async def _evaluate(self, folder: _Folder, pod: core.Pod, use: FolderUse) -> bool:
         """Sets or clears the record's `missing`. Returns whether the folder begins afresh."""
         was_in_use = self._is_in_use(folder)
-        contents = await in_daemon_thread(partial(read_contents, use.path))
+        sought = folder_records.expectations(self._take_stored(folder), folder.record, use.identity)
+        contents = await in_daemon_thread(partial(search_contents, use.path, sought))
         stored = self._take_stored(folder)
         own = folder.record
         if own.claim_uid not in ("", use.claim_uid) and use.claim_uid:
@@ -236,19 +253,25 @@ class FolderGuard(Actor):
         resend = Backoff(_RESEND_MS, _RESEND_MAX_MS)
         sent = None
         resend_at = 0.0
+        read_at = 0.0
+        read_seconds = 0.0
         while folder.pods:
             folder.changed.clear()
-            await self._refresh(folder)
+            # A stored report wakes this loop. To read then would make a busy folder report without pause.
+            began = loop.time()
+            if folder.is_closing or began >= read_at + _pause_seconds(folder, read_at, read_seconds):
+                await self._refresh(folder)
+                read_at = loop.time()
+                read_seconds = read_at - began
+            elif self._configs.complete:
+                self._take_stored(folder)
             if folder.record != sent:
                 resend.reset()
             if (folder.record != sent or loop.time() >= resend_at) and self._report(folder):
                 sent = folder.record
                 resend_at = loop.time() + resend.next_ms() / 1000
-            limit = _READ_SECONDS_MAX if folder.record.file_count else _READ_EMPTY_SECONDS_MAX
-            seconds = min(max((loop.time() - folder.started) / 4, _READ_SECONDS_MIN), limit)
-            seconds = _READ_MISSING_SECONDS if folder.record.missing else seconds
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(seconds):
+                async with asyncio.timeout_at(read_at + _pause_seconds(folder, read_at, read_seconds)):
                     await folder.changed.wait()
 
     async def _refresh(self, folder: _Folder) -> None:
@@ -259,7 +282,8 @@ class FolderGuard(Actor):
             if not (is_written or folder.record.missing) or not self._configs.complete:
                 return
             try:
-                contents = await in_daemon_thread(partial(read_contents, folder.record.path))
+                search = partial(search_contents, folder.record.path, [folder.record])
+                contents = await in_daemon_thread(search)
             except OSError as error:
                 log.debug("cannot read a host folder", path=folder.record.path, why=error)
                 return
@@ -272,7 +296,7 @@ class FolderGuard(Actor):
                 # If the data is back, the change of the stored record makes the waiting pods try again.
                 folder.record = replace(record, missing=why)
             elif not record.approval or folder.running:
-                is_batch = any(map(folder_uses.is_batch, folder.pods.values()))
+                is_batch = any(folder_uses.is_batch(folder.pods[uid]) for uid in folder.writers)
                 is_closed = is_closing and not is_batch and not self._is_in_use(folder)
                 folder.record = folder_records.refreshed(
                     record, contents, folder.found or (), is_closed=is_closed

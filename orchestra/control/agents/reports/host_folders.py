@@ -14,7 +14,7 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
 from orchestra.store.events import Recorder
 from orchestra.store.folder_caches import FolderCaches
-from orchestra.store.informer import Informers
+from orchestra.store.informer import BY_NODE, Informers
 from orchestra.store.objects import ObjectStore, authors
 
 log = get_logger("agents")
@@ -66,7 +66,11 @@ class FolderReportWriter:
                 await self._write(*self._waiting.pop(next(iter(self._waiting))))
 
     async def _write(self, pod: core.Pod, record: FolderRecord) -> None:
-        change = partial(folder_records.apply_report, reported=record)
+        neighbours = self._caches.pods.by_index(BY_NODE, self._node)
+        pods = (pod, *(each for each in neighbours if each.metadata.namespace == pod.metadata.namespace))
+        uses = (use for each in pods for use in self._caches.uses_of(each))
+        identities = {use.identity for use in uses if use.identity and use.path == record.path}
+        change = partial(folder_records.apply_report, reported=record, identities=identities)
         try:
             await change_records(self._objects, pod.metadata.namespace, change)
         except (Forbidden, folder_records.TooManyRecords) as error:

@@ -35,7 +35,8 @@ class Nodes:
         return FolderGuard(node, self.configs, VolumeCatalog(), self._store, lambda: False)
 
     def _store(self, path: str, report: wire.FolderReport) -> None:
-        self.writes += folder_records.apply_report(self.stored, folder_records.decode(report.record))
+        record = folder_records.decode(report.record)
+        self.writes += folder_records.apply_report(self.stored, record, record.uses)
         self.publish()
 
     def publish(self) -> None:
@@ -108,6 +109,9 @@ async def test_a_pod_waits_for_a_missing_folder_and_nothing_creates_it(data):
     assert not data.exists()
 
 
+LARGE = [f"src/{each}.py" for each in range(NAMES_MAX + 1)]
+
+
 @pytest.mark.parametrize(
     ("found", "cloned", "why"),
     [
@@ -120,6 +124,47 @@ async def test_a_new_checkout_is_not_the_data(data, found, cloned, why):
     nodes = await used(data, found)
     replace_with(data, *cloned)
     assert why in await nodes.why_waits(pod_on(data))
+
+
+async def test_a_large_checkout_is_not_the_data_but_its_copy_is(data):
+    nodes = await used(data, LARGE, ["db.sqlite3"])
+    replace_with(data, *LARGE)
+    assert "lacks the files" in await nodes.why_waits(pod_on(data))
+    write(data, "db.sqlite3")
+    assert not await nodes.why_waits(pod_on(data))
+
+
+async def test_a_reader_does_not_excuse_an_emptied_folder(data):
+    nodes = await used(data)
+    reader = pod_on(data)
+    reader.spec.containers[0].volumeMounts[0].readOnly = True
+    async with nodes.running(reader) as guard:
+        shutil.rmtree(data / "base")
+        with pytest.raises(VolumeFailure, match="is empty"):
+            await guard.check(pod_on(data))
+
+
+async def test_a_stored_report_does_not_cause_the_next_one(data):
+    nodes = await used(data)
+
+    def rename_the_file(key) -> None:
+        next((data / "base").iterdir()).rename(data / f"base/{nodes.writes}")
+
+    async with nodes.running(pod_on(data)) as guard:
+        nodes.configs.subscribe(rename_the_file)
+        rename_the_file(None)
+        before = nodes.writes
+        began = time.monotonic()
+        following = asyncio.create_task(guard.run())
+        await until(lambda: nodes.writes >= before + 3)
+        following.cancel()
+        assert nodes.writes - before <= 1 + 4 * (time.monotonic() - began)
+
+
+async def test_the_numbered_log_of_a_database_is_data(data):
+    nodes = await used(data, written=["log/000003.log"])
+    replace_with(data)
+    assert await nodes.why_waits(pod_on(data))
 
 
 async def test_a_folder_that_is_emptied_without_its_pod_is_lost_unless_it_is_a_cron_jobs(data):
@@ -135,10 +180,11 @@ async def test_a_folder_that_is_emptied_without_its_pod_is_lost_unless_it_is_a_c
     [
         pytest.param((), (), (), id="always empty"),
         pytest.param((), ("server.pid", "db-wal"), (), id="only what a program removes"),
+        pytest.param((), ("logs/access.log", "logs/access.log.2.gz"), (), id="only logs"),
         pytest.param((), ("rows", "newer"), ("rows",), id="an older copy"),
         pytest.param(("a.conf", "b.conf"), (), ("a.conf", "b.conf"), id="a checkout with all files"),
         pytest.param(("index.html",), ("1.js",), ("index.html", "2.js"), id="another build"),
-        pytest.param((), ("rows",), [f"{each}" for each in range(NAMES_MAX + 1)], id="a large import"),
+        pytest.param((), ("rows",), LARGE, id="a large import"),
     ],
 )
 async def test_a_folder_is_not_lost(data, found, written, later):

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 
+from orchestra.control.agents.reports.host_folders import FolderReportWriter, change_records
 from orchestra.control.controllers.storage.plans.claims import new_volume
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
@@ -12,7 +13,9 @@ from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import Copies, Copy, write_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import apps, core, storage
+from orchestra.store.events import EventRecorder
 from orchestra.store.folder_caches import FolderCaches
 from tests.unit.control.controllers.cluster import World
 from tests.unit.store.samples import sample
@@ -194,3 +197,28 @@ async def test_interchangeable_replicas_have_a_folder_on_each_node(world: World)
     waiting = await deploy(world, replicas=3)
     await world.until(CONFIG_MAP, "default", RECORDS, lambda it: record_on(waiting.node, it).approval)
     assert not FolderCaches(world.informers).nodes_with_data(world.active()[0])
+
+
+async def test_a_node_records_only_the_uses_of_its_own_pods(world: World) -> None:
+    waiting = await deploy(world, replicas=3)
+    pod = next(each for each in world.active() if each.spec.nodeName == waiting.node)
+    await world.objects.delete(CONFIG_MAP, "default", RECORDS)
+    uses = ("deployment db /srv/db", "deployment vault /srv/vault", "")
+    record = FolderRecord(waiting.node, "/srv/db", uses, file_count=1)
+    writer = FolderReportWriter(
+        world.objects, world.informers, EventRecorder(world.objects, "hub"), waiting.node
+    )
+    writer.enqueue(agent.FolderReport(namespace="default", pod=pod.metadata.name, record=record.encode()))
+    writing = asyncio.create_task(writer.run())
+    stored = await world.until(CONFIG_MAP, "default", RECORDS, lambda it: len(it.data) == 1)
+    writing.cancel()
+    assert record_on(waiting.node, stored).uses == uses[:1]
+
+
+async def test_a_full_quota_leaves_no_folder_unrecorded(world: World) -> None:
+    quota = core.ResourceQuota(metadata={"namespace": "default", "name": "team"})
+    quota.spec.hard["configmaps"].string = "0"
+    await world.objects.create(quota)
+    record = FolderRecord("n1", "/srv/db")
+    await change_records(world.objects, "default", lambda it: folder_records.put(it, record))
+    assert folder_records.read_records(await world.objects.get(CONFIG_MAP, "default", RECORDS)) == [record]
