@@ -10,6 +10,7 @@ from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import host_paths
 from orchestra.pb import core, storage
 
+CRON_JOB_PREFIX: Final = "cronjob "
 _COMPOSE: Final = "service"
 # A CronJob appends the scheduled time, in minutes, to the names of its Jobs.
 _SCHEDULED_JOB: Final = re.compile(r"(.+)-[0-9]{8,}")
@@ -82,7 +83,7 @@ def _workload_of(pod: core.Pod) -> str:
         return compose_prefix(metadata.labels.get(PROJECT_LABEL, ""), metadata.labels[SERVICE_LABEL]).rstrip()
     if owner is not None and owner.kind == "Job":
         scheduled = _SCHEDULED_JOB.fullmatch(owner.name)
-        return f"cronjob {scheduled[1]}" if scheduled else ""
+        return CRON_JOB_PREFIX + scheduled[1] if scheduled else ""
     if owner is not None and owner.kind in ("ReplicaSet", "ReplicationController"):
         revision = metadata.labels.get("pod-template-hash", "")
         return f"deployment {owner.name.removesuffix(f'-{revision}')}"

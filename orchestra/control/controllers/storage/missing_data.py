@@ -33,7 +33,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import folder_records, folders, matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
-from orchestra.objects.volumes.folder_uses import FolderUse
+from orchestra.objects.volumes.folder_uses import CRON_JOB_PREFIX, FolderUse
 from orchestra.pb import core, storage
 from orchestra.store.folder_caches import FolderCaches
 from orchestra.store.informer import BY_NODE, latest
@@ -230,7 +230,7 @@ class MissingDataReconciler:
                     self._recorder.record(
                         pod, "Warning", "DataMissing", str(missing_data.of_folder(namespace, told))
                     )
-                await self._send_back(pod, record)
+            await self._send_back([pod for pod, use in waiting if _gets_successor(pod, use)], record)
 
     async def _replace(self, namespace: str, old: FolderRecord, new: FolderRecord) -> None:
         def change(config_map: core.ConfigMap) -> bool:
@@ -242,19 +242,26 @@ class MissingDataReconciler:
             with authors.writing_as(authors.EXEMPT):
                 await unless_gone(self._objects.mutate(CONFIG_MAP, namespace, RECORDS, change))
 
-    async def _send_back(self, pod: core.Pod, record: FolderRecord) -> None:
-        """Deletes a waiting pod if the node that has its data can run its successor."""
+    async def _send_back(self, pods: list[core.Pod], record: FolderRecord) -> None:
+        """Deletes waiting pods if the node that has their data can run a successor."""
         node = self._nodes.get("", record.former_node)
-        # A Job would count the deletion as a failure.
-        is_replaced = controller_of(pod.metadata) is not None and pod.spec.restartPolicy == "Always"
-        if node is None or record.former_node == record.node or not is_replaced:
+        # Another workload may use the same path here.
+        pods = [each for each in pods if record.former_node in self._caches.nodes_with_data(each)]
+        if node is None or record.former_node == record.node or not pods:
             return
-        key = pod.metadata.namespace, record.key
+        key = pods[0].metadata.namespace, record.key
         present = self._caches.pods.by_index(BY_NODE, record.former_node)
-        if not is_ready(node) or self._why_unplaced([pod], node, present):
+        if not is_ready(node) or self._why_unplaced(pods[:1], node, present):
             self._sent_back.discard(key)
         elif key not in self._sent_back:
-            self._sent_back.add(key)
             why = f"The pod is deleted, because node {record.former_node} has its data, and can run it again"
-            self._recorder.record(pod, "Normal", "DataElsewhere", why)
-            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+            for pod in pods:
+                self._recorder.record(pod, "Normal", "DataElsewhere", why)
+                await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+            self._sent_back.add(key)
+
+
+def _gets_successor(pod: core.Pod, use: FolderUse) -> bool:
+    # A Job counts the deletion as a failure. For a CronJob, that is better than a run that never ends.
+    is_repeated = pod.spec.restartPolicy == "Always" or use.identity.startswith(CRON_JOB_PREFIX)
+    return is_repeated and controller_of(pod.metadata) is not None

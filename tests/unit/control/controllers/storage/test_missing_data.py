@@ -2,6 +2,7 @@
 
 import asyncio
 from dataclasses import replace
+from functools import partial
 
 from orchestra.control.agents.reports.host_folders import FolderReportWriter, change_records
 from orchestra.control.controllers.storage.plans.claims import new_volume
@@ -14,7 +15,7 @@ from orchestra.objects.volumes.copies import Copies, Copy, write_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import apps, core, storage
+from orchestra.pb import apps, batch, core, storage
 from orchestra.store.events import EventRecorder
 from orchestra.store.folder_caches import FolderCaches
 from tests.unit.control.controllers.cluster import World
@@ -191,6 +192,31 @@ async def test_a_pod_that_waits_on_another_node_is_told_its_backup_and_goes_back
     world.revive_node("n1")
     await asyncio.sleep(15)
     await world.gone(POD, "default", pod.metadata.name)
+
+
+async def test_the_waiting_runs_of_a_cron_job_go_back(world: World) -> None:
+    world.kill_node("n1")
+    world.kill_node("n3")
+    await asyncio.sleep(5)
+    for name in ("export-29000000", "export-29000001", "other-29000000"):
+        job = batch.Job(metadata={"namespace": "default", "name": name})
+        spec = job.spec.template.spec
+        spec.restartPolicy = "Never"
+        spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/out"
+        spec.containers.add(name="export", image="export").volumeMounts.add(name="data", mountPath="/out")
+        await world.objects.create(job)
+    await asyncio.sleep(5)
+    pods = world.active()
+    former = FolderRecord("n1", "/srv/out", ("cronjob export /srv/out",), file_count=1)
+    waiting = FolderRecord("n2", "/srv/out", missing="is empty", former_node="n1", former_path="/srv/out")
+    for record in (former, waiting):
+        await change_records(world.objects, "default", partial(folder_records.put, record=record))
+    await asyncio.sleep(15)
+    assert world.active() == pods
+    world.revive_node("n1")
+    await asyncio.sleep(60)
+    remaining = {each.metadata.uid for each in world.active()}
+    assert [it.metadata.generateName for it in pods if it.metadata.uid in remaining] == ["other-29000000-"]
 
 
 async def test_interchangeable_replicas_have_a_folder_on_each_node(world: World) -> None:
