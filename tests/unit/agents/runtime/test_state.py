@@ -135,4 +135,6 @@ def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None
         assert process.seccomp_filter == fields["filter"]["bytes"].encode("latin-1")
     # Whether to fork a process ahead, which each version decides itself.
     old["state"].pop("_unready", None)
+    # The containers to kill before their grace period ends, which this version does not do.
+    old["state"].pop("_unstopped", None)
     assert is_covered(old, new)
