@@ -165,6 +165,12 @@ class BackupsService:
 
         return await folder_copies.has_data(self._require_hub(), folder)
 
+    async def has_part(self, folder: HostFolder, path: str) -> bool:
+        """Whether a path inside a host folder exists, on the leader. Raises: ApiError."""
+        from orchestra.api.grpc import folder_copies
+
+        return await folder_copies.has_part(self._require_hub(), folder, path)
+
     async def _export(self, source: "DataSource") -> AsyncGenerator[bytes | pb.ItemPart, None]:
         """Yields a full copy of a volume or a folder. It retries only before the first chunk."""
         request = pb.VolumeInput(volume=source.saved.volume, host_folder=source.folder)
@@ -224,11 +230,7 @@ class BackupsService:
         if request.HasField("host_folder"):
             return storage_of(request.host_folder), folder_copies.saving_command(verb, request.host_folder)
         volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
-        reference = volume.spec.claimRef
-        claim = None
-        if reference.namespace and reference.name:
-            with suppress(NotFound):
-                claim = await self.objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+        claim = await self._claim_of(volume)
         missing = missing_data.of_claim(claim) if claim and volumes.are_bound(claim, volume) else None
         if missing is not None:
             # Such a copy would take the place of the last good one.
@@ -246,6 +248,13 @@ class BackupsService:
         command.MergeFrom(_copy_command(volume, verb, source=volumes.DATA_FOLDER, target=COPY_FOLDER))
         return volumes.node_of(volume), command
 
+    async def _claim_of(self, volume: storage.PersistentVolume) -> storage.PersistentVolumeClaim | None:
+        reference = volume.spec.claimRef
+        if reference.namespace and reference.name:
+            with suppress(NotFound):
+                return await self.objects.get(PERSISTENT_VOLUME_CLAIM, reference.namespace, reference.name)
+        return None
+
     async def _restore(
         self,
         hub: "AgentHub",
@@ -256,6 +265,7 @@ class BackupsService:
         """Returns the outputs of an IMPORT or a RECOVER."""
         from orchestra.api.grpc import folder_copies
         from orchestra.api.grpc.mounted_storage import copies
+        from orchestra.objects.volumes.backups import EXCLUDE, entries_of, volume_settings
 
         if request.claim or request.host_folder.nfs_server:
             return copies.restore(hub, self.objects, request, CopyCommand(verb=verb), data)
@@ -265,7 +275,8 @@ class BackupsService:
             )
         volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)
         snapshot = _empty_snapshot(volume, request.snapshot)
-        command = _copy_command(volume, verb, target=snapshot.folder)
+        excludes = entries_of(volume_settings(volume, await self._claim_of(volume)), EXCLUDE)
+        command = _copy_command(volume, verb, target=snapshot.folder, excludes=excludes)
         return stream_command(hub, session_of_node(hub, snapshot.node).node, command, data)
 
     async def _put_path(

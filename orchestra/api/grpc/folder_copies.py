@@ -18,7 +18,7 @@ from orchestra.objects.findings.missing_data import restore_command, start_empty
 from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import folder_records
-from orchestra.objects.volumes.backups import IS_MISSING, NEVER_MOUNTED, destination_files
+from orchestra.objects.volumes.backups import IS_MISSING, LACKS_DATA, NEVER_MOUNTED, destination_files
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 from orchestra.pb import core, meta
@@ -62,6 +62,16 @@ async def look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0) 
         folder.is_optional and not answer.kept and (folder.is_of_removed_project or not answer.missing)
     )
     return CopyResult(why_no_data=IS_MISSING) if is_absent else answer
+
+
+async def has_part(hub: "AgentHub", folder: HostFolder, path: str) -> bool:
+    """Whether something exists at a path inside a folder. Only an administrator may ask."""
+    node, _ = await _look(hub, folder)
+    part = HostFolder(
+        namespace=folder.namespace, path=path, nodes=[node], is_approved=True, is_read_only=True
+    )
+    result = await run_commands(hub, [(node, _command(CopyCommand.LOOK, part, node))])
+    return result.kept or bool(result.why_no_data)
 
 
 def _records_of(hub: "AgentHub", folder: HostFolder) -> list[FolderRecord]:
@@ -132,7 +142,7 @@ async def save(
         # Such a copy would take the place of the last good one.
         restore = restore_command(folder.namespace, folder.title)
         advice = start_empty_advice(folder.namespace, folder.path)
-        raise BadRequest(f"it lacks its data: {answer.missing}. Run {restore}. {advice}")
+        raise BadRequest(f"{LACKS_DATA}: {answer.missing}. Run {restore}. {advice}")
     command = saving_command(verb, folder)
     command.host_folder.CopyFrom(folder)
     command.host_folder.ClearField("excludes")
@@ -145,6 +155,7 @@ async def save(
         is_volume=folder.is_volume,
         is_read_only=folder.is_read_only,
         is_per_node=folder.is_per_node,
+        excludes=folder.excludes,
         parents=answer.host_folder.parents,
         was_empty=answer.is_empty,
         origins=answer.host_folder.origins,
@@ -191,7 +202,10 @@ async def restore(
             raise BadRequest(
                 f"the pods that mount {folder.path} have not stopped within {seconds} s"
             ) from None
-        outputs = stream_command(hub, node, _command(verb, folder, node), data)
+        command = _command(verb, folder, node)
+        command.excludes.extend(folder.excludes)
+        command.host_folder.ClearField("excludes")
+        outputs = stream_command(hub, node, command, data)
         stack.push_async_callback(outputs.aclose)
         output = await anext(outputs)
         while isinstance(output, bytes):

@@ -89,6 +89,8 @@ def print_contents(session: Session, contents: Contents) -> Contents:
         elif count.known and not contents.problems:
             session.hint(f"It holds no {noun}: {advice}")
     if contents.volumes.held or getattr(session.options, "volumes", False):
+        for text in contents.absent:
+            session.hint(f"It lacks {text}, which had no data or was not covered then")
         for text in contents.left_out[:_LEFT_OUT_LINES_MAX]:
             session.hint(f"It leaves out {text}")
         if len(contents.left_out) > _LEFT_OUT_LINES_MAX:

@@ -193,4 +193,4 @@ async def _download(session: Session, selection: _Selection, output: str) -> Non
         if not os.path.lexists(draft):
             raise OrchestraError("that is neither a file nor a folder")
         draft.rename(target)
-    session.print_line(printable(f"Saved {target}"))
+    session.print_line(printable(f"Saved {os.fsencode(target).decode(errors='backslashreplace')}"))

@@ -62,6 +62,8 @@ class Contents(NamedTuple):
     # Messages about the data that is saved but doubtful, and about the data that no backup includes.
     flaws: Sequence[str] = ()
     left_out: Sequence[str] = ()
+    # The sources that `volumes` counts as known, although the backup has neither them nor a problem.
+    absent: Sequence[str] = ()
 
 
 def contents_of(file: Path) -> Contents:
@@ -117,6 +119,7 @@ def contents_of(file: Path) -> Contents:
             for each in sources
             if each.left_out and each.saved not in saved_volumes
         ],
+        absent=sorted(descriptions[saved] for saved in volume_names - saved_volumes.keys()),
     )
 
 

@@ -66,6 +66,8 @@ def plan_folder(
         parents=saved.parents,
         was_empty=saved.was_empty,
         origins=saved.origins,
+        # Backups before 0.8.0 do not record theirs.
+        excludes=sorted({*saved.excludes, *old.excludes}),
     )
     target.is_approved = path == own_path and target.nodes[0] in (saved.nodes[0], to)
     lost = {node for each in (saved, old) if existing.isdisjoint(each.nodes) for node in each.nodes}

@@ -1,7 +1,7 @@
 """Takes backups on the leader: on schedule, on request, and to retry the sources that the last one lacks.
 
 An attempt writes the store to a scratch file, without a password also the images, and a child process does
-the rest. Only this loop writes the ledger, once after each attempt.
+the rest. Only this loop writes the ledger.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ from orchestra.master.backups.job import (
     Traffic,
     run_in_child,
 )
-from orchestra.master.backups.ledger import entries, turns
+from orchestra.master.backups.ledger import entries, returns, turns
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.progress import BackupProgress
 from orchestra.master.backups.scratch import append_chunk, check_room, make_empty
@@ -178,6 +178,8 @@ class ScheduledBackups:
         while True:
             ticket, request = await progress.read_request(self._member.store, self._ledger)
             await self._notice_returned_nodes()
+            if self._items is not None and await returns.note_returned(self._ledger, self._items):
+                await progress.save_result(self._member.store, last, self._ledger, self._guards)
             now = self._now()
             if job := self._due_job(last, request, now):
                 return job, ticket
@@ -193,8 +195,10 @@ class ScheduledBackups:
                     turns.end_backoff(self._ledger, node, self._now())
 
     async def _sleep(self, seconds: float) -> None:
-        """Sleeps, unless a user asks for a backup."""
-        await first_of(asyncio.sleep(seconds), progress.wait_for_request(self._member.store, self._ledger))
+        """Sleeps, unless a user asks for a backup or restores a folder that the last one lacks."""
+        store = self._member.store
+        request = progress.wait_for_request(store, self._ledger)
+        await first_of(asyncio.sleep(seconds), request, returns.wait_for_records(self._ledger, store))
 
     def _due_job(self, last: BackupProgress, request: BackUpRequest | None, now: int) -> BackupJob | None:
         ledger = self._ledger

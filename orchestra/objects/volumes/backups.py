@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
 from orchestra.objects import volumes
@@ -22,6 +22,8 @@ OPTED_OUT: Final = f'{BACKUP} is "false"'
 # Why a backup leaves out a folder that no pod has now.
 IS_MISSING: Final = "it does not exist"
 NEVER_MOUNTED: Final = "no pod has mounted it yet"
+# Begins the error for a folder that is known to have had other files.
+LACKS_DATA: Final = "it lacks its data"
 
 # No claim has an underscore in its name.
 _FOLDER_PREFIX: Final = "folder_"
@@ -94,6 +96,8 @@ class DataSource(NamedTuple):
     is_default: bool = False
     # A restore has filled it with the data of another volume.
     is_restored: bool = False
+    # The patterns that a volume's backups leave out. A folder has its own.
+    excludes: Sequence[str] = ()
     # It is a volume whose claim was deleted, and so has the name of any later claim.
     is_unclaimed: bool = False
 

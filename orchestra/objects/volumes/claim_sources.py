@@ -168,6 +168,7 @@ class _VolumeData:
             backups.most_active(each.use for each in self._users),
             is_default,
             is_restored=volumes.RESTORED_FROM in self._volume.metadata.annotations and not awaits_data,
+            excludes=tuple(backups.entries_of(self._settings, backups.EXCLUDE)),
             is_unclaimed=self._claim is None,
         )
 

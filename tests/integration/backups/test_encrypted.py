@@ -53,7 +53,7 @@ async def test_a_changed_password_and_rotated_keys_open_an_older_backup(folder, 
         ("--no-keys", "the backup is encrypted: set --password-file"),
         (f"--key-file={tmp_path}/older.keys", "has older keys"),
         (f"--key-file={tmp_path}/gone", "does not exist"),
-        (f"--password-file={tmp_path}/changed", "the password does not open"),
+        (f"--password-file={tmp_path}/changed", "use the newest one"),
     ):
         assert refusal in (await typed(f"{restore} {flag}"))[2]
     await backups.restic("keys", "key", "passwd", f"--new-password-file={tmp_path}/changed")

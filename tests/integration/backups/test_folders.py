@@ -76,13 +76,15 @@ async def test_a_full_copy_restores_folders_and_files_and_keeps_what_was_there(s
 
     vault.write("data/rows", "newer")
     vault.write("state.json", "newer")
+    vault.write("data/cache/only", "copy")
     assert (await vault.type(f"snapshot restore-volumes {file}")).out.count("keeps the data") == 2
     before = await running_pods(site, name)
     await vault.type(f"snapshot restore-volumes {file} ./data ./state.json -n {name}")
     assert before.isdisjoint(await running_pods(site, name))
     assert (await vault.type("compose exec -T app cat /data/rows /state.json")).out == "saved{}"
     assert (await vault.type("compose exec -T worker cat /inner/a")).out == "inner"
-    assert not (data / "b.tmp").exists()
+    assert (data / "b.tmp").read_text() == "junk"
+    assert (await vault.type("compose exec -T worker cat /cache/only")).out == "copy"
     assert [each.read_text() for each in vault.path.glob("data.before-restore-*/rows")] == ["newer"]
     assert not list(vault.path.glob("*restoring"))
 

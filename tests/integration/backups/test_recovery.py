@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 
 import pytest
 import pytest_asyncio
@@ -10,6 +11,7 @@ from orchestra.objects.kinds import POD
 from tests.integration.backups.restic_clusters import PASSWORD
 from tests.integration.compose.site import open_site
 from tests.needs import needs, needs_root
+from tests.waiting import until
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_root, needs("nft", "busybox", "restic")]
 
@@ -54,7 +56,15 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     await photos.type("compose up -d")
     await shell(photos, "db", "mkdir /data/tables; echo precious rows >/data/tables/rows")
     assert "backups are off" in (await photos.type("backup list", code=1)).err
+    odd = photos.path / "uploads" / os.fsdecode(b"caf\xe9.txt")
+    odd.write_text("odd")
+    photos.write("uploads/2025/big", "only copy")
+    assert "does not exist" in (await photos.type("backup exclude ./uploads/2052", code=1)).err
+    await photos.type("backup exclude ./uploads/2025")
+    await photos.type("annotate pvc db-data -n photos orchestra.dev/backup-exclude=*.tmp")
     await enable(photos, tmp_path)
+    status = (await photos.type("backup status")).out
+    assert ("Saved: without /2025" in status, "Saved: without *.tmp" in status) == (True, True)
     (albums / "a.jpg").write_text("second")
     (albums / "b.jpg").unlink()
     await photos.type("backup now")
@@ -75,7 +85,21 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     await photos.type("backup restore db_data tables/rows")
     assert await shell(photos, "db", "cat /data/tables/rows; ls -A /data") == "precious rows\nlog\ntables\n"
     assert "log is in use by sleep" in (await photos.type("backup restore db log", code=1)).err
+    odd.unlink()
+    assert "caf\\xe9.txt is restored" in (await photos.type(f"backup restore photos {odd.name}")).out
+    await photos.type(f"backup restore photos {odd.name} --output {tmp_path}")
+    assert odd.read_text() == (tmp_path / odd.name).read_text() == "odd"
+    assert "caf\\xe9.txt" in (await photos.type(f"backup list photos {odd.name}")).out
+    assert "caf\\xe9.txt2" in (await photos.type(f"backup restore photos {odd.name}2", code=1)).err
     assert {each.metadata.uid for each in (await site.client.list(POD, "photos")).items} == pods
+
+    # What backups leave out stays in place, even if they no longer do.
+    await shell(photos, "db", "echo kept >/data/tables/a.tmp")
+    await photos.type("backup include ./uploads/2025")
+    await photos.type("backup restore photos")
+    await photos.type("compose up -d")
+    assert await shell(photos, "web_ui", "cat /srv/uploads/2025/big") == "only copy"
+    assert await shell(photos, "db", "cat /data/tables/a.tmp") == "kept\n"
 
     # The volume starts afresh, and a backup saves it empty.
     await photos.type("compose down -v")
@@ -95,3 +119,11 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     await photos.type("backup restore photos")
     await photos.type("compose up -d")
     assert await shell(photos, "db", "cat /data/tables/rows") == "precious rows\n"
+
+    # Once a lost folder is restored, nothing advises another restore. A retry would come after 30 s.
+    await photos.type("compose stop web_ui")
+    shutil.rmtree(photos.path / "uploads")
+    await photos.type("backup now", code=1)
+    assert "backup restore ./uploads" in str((await site.client.backups.report()).problems)
+    await photos.type("backup restore ./uploads")
+    await until(site.client.backups.report, lambda report: "backup restore" not in str(report), seconds=15)

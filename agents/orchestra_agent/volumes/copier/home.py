@@ -15,6 +15,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     next-copy       a complete draft that is about to become `copy`
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
+                    `INODE-excludes` has the patterns that a folder from a backup lacks, until its install
     backup          the work folder of a backup (see `restic.py`); it is removed with `data`
     recovery        the work folder of a restore, which `unfinished_restores.py` removes if it is abandoned
     installed       a file with the id of the last task that has replaced `data`
@@ -36,6 +37,7 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPS
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.volumes.copier.kept_files import carry_over
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
 
 _VALID_FOLDER_NAME: Final = re.compile(
@@ -121,6 +123,25 @@ class VolumeHome:
         else:
             self._rename(self.draft, self.folder(name))
 
+    def note_excludes(self, folder: Path, patterns: Sequence[str]) -> None:
+        """Makes `install` of this folder keep the files of the present data that match these patterns."""
+        if patterns:
+            file = self._excludes_file(folder)
+            file.parent.mkdir(mode=0o700, exist_ok=True)
+            with opened(file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_SYNC) as fd:
+                os.write(fd, "\n".join(patterns).encode())
+            sync_directory(file.parent)
+
+    def _excludes_file(self, folder: Path) -> Path:
+        return Path(f"{self.hashes(folder)}-excludes")
+
+    def _keep_excluded(self, old: Path) -> None:
+        data = self.folder(DATA_FOLDER)
+        if data.exists() and (file := self._excludes_file(data)).exists():
+            # What cannot be moved is still in the snapshot.
+            carry_over(old, data, file.read_bytes().decode().split("\n"))
+            file.unlink()
+
     def move(self, source: str, target: str) -> None:
         """Replaces the folder `target` with `source`. A repeat changes nothing."""
         if self.folder(source).exists():
@@ -148,6 +169,7 @@ class VolumeHome:
             self.record_installed_task(task)
             self.retire(old_data_name)
             self._rename(source_folder, self.folder(DATA_FOLDER))
+        self._keep_excluded(self.folder(old_data_name))
         return self.folder(old_data_name).exists()
 
     def installed_task(self) -> str | None:
@@ -205,6 +227,7 @@ class VolumeHome:
                 point = mountinfo.printable(mounted[0])
                 raise OrchestraError(f"{path} is not removed while something is mounted at {point}")
             self.hashes(path).unlink(missing_ok=True)
+            self._excludes_file(path).unlink(missing_ok=True)
             self._rename(path, trash)
             remove_tree(trash)
         if trash.exists():

@@ -100,7 +100,8 @@ def _restore(command: CopyCommand, home: Path, frames: FrameStream, thresholds: 
         receive_tree(frames.replaying(), restored, work / "hashes", budget)
         aside = install(path, _only_file(restored) if command.host_folder.is_file else restored)
     if aside.is_dir() and path.is_dir():
-        carry_over(aside, path, command.excludes)
+        left_behind = carry_over(aside, path, command.excludes)
+        result.unreadable = "; ".join(filter(None, (result.unreadable, left_behind)))
     if aside.is_dir() and not any(aside.iterdir()):
         aside.rmdir()
     sync_directory(work.parent)

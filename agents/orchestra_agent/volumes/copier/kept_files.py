@@ -1,32 +1,55 @@
-"""Keeps Orchestra's own files in place when a restore replaces the folder around them."""
+"""Keeps the files that backups leave out in place when a restore replaces the folder around them."""
 
+import contextlib
 import os
+import stat
 from collections.abc import Iterator, Sequence
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 from orchestra.objects.volumes.backups import destination_files
 from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX
+from orchestra_agent.volumes.copier.live.policy import CopyPolicy
+from orchestra_agent.volumes.copier.tree import shown_path
 
 
-def carry_over(old: Path, new: Path, state: Sequence[str]) -> None:
-    """Moves the backups in a folder's previous content, and the paths `state`, into the restored folder.
+def carry_over(old: Path, new: Path, excludes: Sequence[str]) -> str:
+    """Moves the excluded files and the backups in a folder's previous content into the restored folder.
 
-    No backup has them, and their users expect them at the same path. `state` are paths like `/.orchestra`.
+    What the restored folder has itself is not replaced. Returns a sentence on what cannot be moved, or "".
     """
-    for relative in [*(Path(each.lstrip("/")) for each in state), *_backups_in(old)]:
-        source = old / relative
-        target = new / relative
-        # Pods may have left links in either tree.
-        is_direct = all(os.path.realpath(each.parent) == str(each.parent) for each in (source, target))
-        if is_direct and os.path.lexists(source) and not os.path.lexists(target):
-            target.parent.mkdir(parents=True, exist_ok=True)
-            source.rename(target)
+    # No backup was taken with an invalid pattern.
+    valid = [each for each in excludes if ".." not in each.split("/")]
+    failures = []
+    for relative in _excluded_in(old, CopyPolicy(excludes=[*valid, *destination_files()])):
+        try:
+            _move(old, new, relative)
+        except OSError as error:
+            failures.append(f"{shown_path(bytes(relative))} ({error.strerror})")
+    if not failures:
+        return ""
+    more = f" and {len(failures) - 1} more" if len(failures) > 1 else ""
+    return f"backups leave out {failures[0]}{more}, which is now only among the previous data"
 
 
-def _backups_in(top: Path) -> Iterator[Path]:
-    patterns = destination_files()
+def _excluded_in(top: Path, policy: CopyPolicy) -> Iterator[Path]:
     for folder, folders, files in os.walk(top):
-        found = [name for name in (*folders, *files) if any(fnmatchcase(name, each) for each in patterns)]
+        above = Path(folder).relative_to(top)
+        found = {name for name in (*folders, *files) if policy.is_excluded(bytes(above / name))}
         folders[:] = [name for name in folders if name not in found and ASIDE_INFIX not in name]
-        yield from (Path(folder, name).relative_to(top) for name in found)
+        yield from (above / name for name in sorted(found))
+
+
+def _move(old: Path, new: Path, relative: Path) -> None:
+    for folder in reversed(relative.parents[:-1]):
+        if not os.path.lexists(new / folder):
+            status = (old / folder).lstat()
+            (new / folder).mkdir()
+            # A rootless agent cannot give files away.
+            with contextlib.suppress(PermissionError):
+                os.chown(new / folder, status.st_uid, status.st_gid)
+            (new / folder).chmod(stat.S_IMODE(status.st_mode))
+        elif not stat.S_ISDIR((new / folder).lstat().st_mode):
+            # A link in the backup may lead anywhere.
+            raise NotADirectoryError(0, "the backup has no folder above it")
+    if not os.path.lexists(new / relative):
+        (old / relative).rename(new / relative)

@@ -84,6 +84,7 @@ def run_command(
                 # A backup is a full copy, and must be received into an empty folder.
                 home.drop_draft()
                 _receive(command, home, frames.replaying())
+                home.note_excludes(home.folder(command.target), command.excludes)
             case CopyCommand.PUT_PATH:
                 from orchestra_agent.volumes.copier.single_path import put_path
 
@@ -146,6 +147,7 @@ def _run_restic(
         home.drop_draft()
         files.rename(home.draft)
         home.commit_draft(command.target)
+        home.note_excludes(home.folder(command.target), command.excludes)
     return result
 
 

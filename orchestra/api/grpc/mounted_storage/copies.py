@@ -13,7 +13,8 @@ from orchestra.api.grpc.mounted_storage import pods
 from orchestra.api.grpc.mounted_storage.pods import Storage
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.volumes.backups import EXCLUDE, entries_of, volume_settings
 from orchestra.objects.volumes.claim_sources import is_mounted_storage
 from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
@@ -110,6 +111,7 @@ async def save(
         folder = output.host_folder
         folder.CopyFrom(HostFolder(namespace=target.namespace, title=target.identity, path=target.nfs.path))
         folder.nfs_server = target.nfs.server
+        folder.excludes.extend(command.excludes)
     else:
         output.ClearField("host_folder")
     yield output
@@ -125,10 +127,12 @@ async def restore(
     """Runs an IMPORT or a RECOVER, while no other pod of the namespace has the storage."""
     namespace, _, name = request.claim.partition("/")
     target = Storage(namespace, name) if request.claim else storage_of(request.host_folder)
+    command.excludes.extend(request.host_folder.excludes)
     async with contextlib.AsyncExitStack() as stack:
         if target.claim:
             await stack.enter_async_context(_held(objects, target))
             await _stop_pods(objects, target, force=request.force)
+            command.excludes.extend(await _excludes_of_claim(objects, target))
         elif user := next(filterfalse(pods.is_mount_pod, await pods.users_of(objects, target)), None):
             # Without a claim, nothing would keep its replacement from starting.
             raise BadRequest(f"pod {user.metadata.name} mounts it: stop its application first")
@@ -146,6 +150,14 @@ async def restore(
             yield output
             output = await anext(outputs)
     yield output
+
+
+async def _excludes_of_claim(objects: ObjectStore, target: Storage) -> list[str]:
+    claim = await objects.get(PERSISTENT_VOLUME_CLAIM, target.namespace, target.claim)
+    if not claim.spec.volumeName:
+        return []
+    volume = await objects.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+    return entries_of(volume_settings(volume, claim), EXCLUDE)
 
 
 @contextlib.asynccontextmanager

@@ -27,6 +27,7 @@ from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path, 
 from orchestra.objects.volumes.inventory import DataSource, data_sources
 from orchestra.objects.volumes.project_paths import project_paths
 from orchestra.pb import core
+from orchestra.pb.copies_v1_pb2 import HostFolder
 from orchestra.pb.ledger_v1_pb2 import ChooseRequest, Problem
 
 # For each namespace, the new value of each key. None removes the key.
@@ -60,6 +61,8 @@ class Plan(NamedTuple):
     outcomes: list[str]
     # Whether backups save some of what each name means.
     is_saved: bool
+    # The paths inside folders that were named, each with its folder.
+    parts: Sequence[tuple[str, HostFolder]] = ()
 
 
 def _names_of(source: DataSource) -> set[str]:
@@ -154,7 +157,12 @@ def plan_choice(objects: _Objects, request: ChooseRequest) -> Plan:
     outcomes = [line for each in targets for line in _outcomes(each, after, includes=request.includes)]
     results = ([each.outer] if each.outer else each.among(after) for each in targets)
     is_saved = all(any(not source.left_out for source in each) for each in results)
-    return Plan(dict(changes), outcomes, is_saved)
+    parts = [
+        (each.outer.folder.path + each.key.removeprefix(each.outer.key), each.outer.folder)
+        for each in targets
+        if each.outer and each.outer.folder and each.outer.folder.nodes and not each.outer.left_out
+    ]
+    return Plan(dict(changes), outcomes, is_saved, parts)
 
 
 def _outcomes(target: Target, after: _ByKey, *, includes: bool) -> Iterator[str]:

@@ -47,6 +47,9 @@ def source_reports(
             row.state, row.reason = _PENDING
         else:
             row.state, row.reason = _state(source, data, now)
+        excludes = data.folder.excludes if data.folder else data.excludes
+        if excludes and row.state in ("Saved", "Saving", "Pending"):
+            row.reason = f"{row.reason}, without {', '.join(excludes)}".removeprefix(", ")
         rows.append(row)
     listed = set(map(entries.saved_as, matched.values()))
     for source in ledger.sources:

@@ -5,6 +5,7 @@ import os
 from contextlib import AsyncExitStack
 
 from orchestra.aio.waiting import first_of
+from orchestra.base.errors import OrchestraError
 from orchestra.client import Client
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.job import send, serve
@@ -18,12 +19,17 @@ from orchestra.objects.own_names import RESTORER
 from orchestra.pb import recovery_v1_pb2 as pb
 
 
+def _as_utf8(text: str) -> str:
+    """Escapes the other bytes of a file's name, which no protobuf string can have."""
+    return text.encode(errors="surrogateescape").decode(errors="backslashreplace")
+
+
 class _Lines:
     def print_line(self, text: str) -> None:
-        send(pb.Line(text=text.encode(errors="backslashreplace").decode()))
+        send(pb.Line(text=_as_utf8(text)))
 
     def warn(self, text: str) -> None:
-        send(pb.Line(text=text.encode(errors="backslashreplace").decode(), is_remark=True))
+        send(pb.Line(text=_as_utf8(text), is_remark=True))
 
     hint = warn
 
@@ -31,7 +37,8 @@ class _Lines:
 async def _publish(progress: Progress) -> None:
     published = None
     while True:
-        step = pb.Step(text=progress.step, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
+        text = _as_utf8(progress.step)
+        step = pb.Step(text=text, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
         if step != published:
             published = step
             send(step)
@@ -85,7 +92,10 @@ async def run_job(job: RecoveryJob) -> None:
         job.master.server, credentials=job.master.credentials, field_manager=RESTORER
     ) as client:
         restore = Restore(client, request, _Lines())
-        await first_of(_run(job, restore), _publish(restore.progress))
+        try:
+            await first_of(_run(job, restore), _publish(restore.progress))
+        except OrchestraError as error:
+            raise OrchestraError(_as_utf8(str(error))) from error
 
 
 if __name__ == "__main__":

@@ -190,8 +190,8 @@ async def _file_key(backup: LocalBackup) -> bytes:
         return key
     # The password may have changed since the backup. It then opens the repository with the cluster's keys.
     refusal = (
-        f"the password does not open {backup.address}: use the one that the masters had at that time, or "
-        "set --key-file"
+        f"the password does not open {backup.address}: use the newest one, which also opens the backups "
+        "from before a change, or set --key-file"
     )
     try:
         async with key_file_of(backup) as key_file:
