@@ -111,10 +111,14 @@ def resolved(value: Any, known: list[Any]) -> Any:
     return made
 
 
+# With these, releases killed a container before the end of its grace period. They have defaults there.
+RETIRED = {"_unstopped", "has_handled_stop"}
+
+
 def is_covered(old: Any, new: Any) -> bool:
     """Whether the new state has every value of the old one, under the same names."""
     if isinstance(old, dict) and isinstance(new, dict):
-        return all(name in new and is_covered(value, new[name]) for name, value in old.items())
+        return all(name in new and is_covered(old[name], new[name]) for name in old.keys() - RETIRED)
     if isinstance(old, list) and isinstance(new, list):
         return len(old) == len(new) and all(map(is_covered, old, new))
     return bool(old == new)
@@ -135,6 +139,4 @@ def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None
         assert process.seccomp_filter == fields["filter"]["bytes"].encode("latin-1")
     # Whether to fork a process ahead, which each version decides itself.
     old["state"].pop("_unready", None)
-    # The containers to kill before their grace period ends, which this version does not do.
-    old["state"].pop("_unstopped", None)
     assert is_covered(old, new)
