@@ -173,6 +173,21 @@ async def test_a_restored_cluster_pauses_its_backups_until_they_are_resumed(fold
     assert len(await listed(folder)) == 2
 
 
+async def test_an_older_series_is_used_although_its_last_backup_is_damaged(tmp_path):
+    (tmp_path / "password").write_text("correct horse battery staple")
+    line = f"backup enable {tmp_path}/backups --password-file {tmp_path}/password"
+    async with secure_master(tmp_path / "old") as master:
+        await master.good("create namespace shop")
+        await master.good("create deployment web -n shop --image=none --replicas=0")
+        await said(master, line)
+        await said(master, "backup now")
+    newest = max((tmp_path / "backups").glob("*.snapshot"))
+    newest.write_bytes(newest.read_bytes()[:1000])
+    async with secure_master(tmp_path / "new") as master:
+        await said(master, line)
+        assert "deployment.apps/web created" in await said(master, "backup restore shop")
+
+
 async def test_volumes_are_saved_unless_they_are_turned_off(folder, tmp_path):
     line = enabling(Backups(folder, tmp_path))
     async with site_of() as site:

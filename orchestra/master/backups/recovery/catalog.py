@@ -27,9 +27,12 @@ from orchestra.objects.volumes import RESTORED_FROM
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.pb.trust_v1_pb2 import Keyring
+from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.replication.backups.backup import store_in_backup
 
 _SYSTEM = "kube-system"
+# After more unreadable backups than this, a series counts as one with another password.
+_DAMAGED_MAX = 2
 
 
 def _identity(namespace: core.Namespace | None) -> Identity:
@@ -100,12 +103,22 @@ class Catalog:
             )
 
     async def _read_series(self, backups: Sequence[Backup], own: Identity) -> tuple[Ledger, Identity]:
-        newest = backups[-1]
-        store = await asyncio.to_thread(store_in_backup, (await self.open(newest)).file)
+        store = await self._newest_store(backups[-_DAMAGED_MAX - 1 :])
+        name = backups[-1].series
         theirs = _identity(StoredObjects(store, Keyring()).get(NAMESPACE, "", _SYSTEM))
         if theirs.uid != own.uid:
-            self._unrelated.add(newest.series)
-        return history.ledger_in(store, newest.series), theirs
+            self._unrelated.add(name)
+        return history.ledger_in(store, name), theirs
+
+    async def _newest_store(self, backups: Sequence[Backup]) -> KvStateMachine:
+        """Returns the store of the last of these backups that can be read."""
+        errors = []
+        for backup in reversed(backups):
+            try:
+                return await asyncio.to_thread(store_in_backup, (await self.open(backup)).file)
+            except OrchestraError as error:
+                errors.append(error)
+        raise errors[0]
 
     def other_series(self) -> str:
         """Returns a sentence on the series that are not used, or ""."""
