@@ -185,6 +185,7 @@ async def test_an_older_series_is_used_although_its_last_backup_is_damaged(tmp_p
     newest.write_bytes(newest.read_bytes()[:1000])
     async with secure_master(tmp_path / "new") as master:
         await said(master, line)
+        assert "see `orchestra backup list`" in await said(master, "backup restore", 1)
         assert "deployment.apps/web created" in await said(master, "backup restore shop")
 
 

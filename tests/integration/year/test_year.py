@@ -8,6 +8,7 @@ takes it back to its last backup. So an application that has started on empty da
 import asyncio
 import contextlib
 import random
+import re
 import shutil
 
 import pytest
@@ -160,6 +161,7 @@ async def rebuild_on_the_same_disks(operator, rng):
     await operator.check_and_write()
     await operator.enable_backups()
     operator.note_backup()
+    assert "Emptied" not in (await operator.desk.type("backup status")).out
 
 
 async def rebuild_from_the_bucket(operator, rng):
@@ -168,7 +170,8 @@ async def rebuild_from_the_bucket(operator, rng):
         shutil.rmtree(operator.folder(application).path)
         roll_back(application, application.rows)
     await operator.enable_backups()
-    deployed = rng.sample(operator.applications, 3)
+    chosen = rng.sample(operator.applications, 3)
+    deployed = [each for each in operator.applications if each.has_folder or each in chosen]
     await operator.desk.type("apply -f class.yaml")
     for application in deployed:
         if application.has_folder:
@@ -180,7 +183,10 @@ async def rebuild_from_the_bucket(operator, rng):
     # The fresh databases are as large as the old ones.
     await operator.desk.type("backup now")
     assert (await operator.desk.type("backup status", code=1)).out.count("Emptied") >= len(deployed)
-    assert "backup restore" in (await operator.desk.type("backup restore", code=1)).err
+    refusal = (await operator.desk.type("backup restore", code=1)).err
+    for application in operator.applications:
+        verb = "restore" if application in deployed else "list"
+        assert re.search(f"backup {verb} .*-n {application.name}", refusal)
     for application in operator.applications:
         await operator.desk.type(f"backup restore {application.name}")
     assert "Emptied" not in (await operator.desk.type("backup status")).out

@@ -113,5 +113,17 @@ async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) 
     for name, version in versions.items():
         if selection.namespace in ("", name.namespace):
             catalog.mention_predecessor(catalog.histories[name].title, version)
+    absent = {
+        name.namespace
+        for name, history in catalog.histories.items()
+        if name not in used and history.versions[-1].backup.series != catalog.backups[-1].series
+    }
+    for each in sorted(absent):
+        if selection.namespace in ("", each):
+            catalog.restore.reporter.hint(
+                f"An older series has more data of namespace {each}: see `orchestra backup list -n {each}`"
+            )
     sources = await _sources(catalog, catalog.until(selection.at)[-1], versions)
+    if not sources.all:
+        raise OrchestraError("the backup has no data that this cluster uses: see `orchestra backup list`")
     return await restore_volumes(catalog.restore, sources, ())
