@@ -176,7 +176,15 @@ def folder_guard(context: WorkerContext, session: MasterSession) -> Factory[Fold
 
     node = context.settings.name
     report = session.outbox.report_folder
-    return partial(FolderGuard, node, context.configs, context.volumes, report, lambda: session.connected)
+    return partial(
+        FolderGuard,
+        node,
+        context.configs,
+        context.volumes,
+        report,
+        lambda: session.connected,
+        context.runtime.proc_directories,
+    )
 
 
 def mirrors(dependencies: MirrorDependencies) -> Factory[MirrorManager]:

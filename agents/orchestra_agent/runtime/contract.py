@@ -563,6 +563,10 @@ class Runtime(Protocol):
         """
         ...
 
+    async def proc_directories(self) -> dict[str, str]:
+        """Returns the `proc_directory` of each running container, by its name."""
+        ...
+
     async def set_lease(self, until_ns: int) -> None:
         """Sets when leased pods are killed, by CLOCK_BOOTTIME. That also happens while no agent runs."""
         ...

@@ -509,8 +509,11 @@ class LocalRuntime:
         return [pid for name, pid in (await self._running_pids()).items() if name.partition("/")[0] in pods]
 
     async def proc_directory(self, container: str) -> str:
-        pid = (await self._running_pids()).get(container)
-        return f"{self.spawner_root}/proc/{pid}" if pid else ""
+        return (await self.proc_directories()).get(container, "")
+
+    async def proc_directories(self) -> dict[str, str]:
+        running = await self._running_pids()
+        return {name: f"{self.spawner_root}/proc/{pid}" for name, pid in running.items() if pid}
 
     async def _running_pids(self) -> dict[str, int]:
         reply = await self._client.call("list", agent="", try_users=False)

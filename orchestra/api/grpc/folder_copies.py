@@ -14,7 +14,7 @@ from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.control.agents.reports.host_folders import change_records
-from orchestra.objects.findings.missing_data import restore_command, start_empty_advice
+from orchestra.objects.findings.missing_data import in_use_remedy, restore_command, start_empty_advice
 from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import folder_records
@@ -114,6 +114,8 @@ async def _look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0)
         raise BadRequest(f"no pod of the namespace has mounted {folder.path} on its node yet: start one once")
     node, result = found[0]
     result.host_folder.origins[:] = origins
+    result.displaced = max(each.displaced for _, each in found)
+    result.moved_to = max(each.moved_to for _, each in found)
     return node, result
 
 
@@ -122,12 +124,20 @@ async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
     answer = await look(hub, folder)
     is_same = all(origin in folder.origins for origin in answer.host_folder.origins)
     return HasVolumeResponse(
-        has_data=answer.kept and is_same and not answer.missing,
+        has_data=answer.kept and is_same and not (answer.missing or answer.displaced),
         is_empty=answer.is_empty,
         why_no_data=answer.why_no_data,
         is_remote=answer.is_remote,
         is_missing=bool(answer.missing),
+        displaced=answer.displaced,
+        absent_mount=answer.absent_mount,
+        moved_to=answer.moved_to,
     )
+
+
+def _refuse_displaced(answer: CopyResult) -> None:
+    if answer.displaced:
+        raise BadRequest(f"{answer.displaced}: {in_use_remedy(answer.displaced)}")
 
 
 async def save(
@@ -138,6 +148,9 @@ async def save(
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
     node, answer = await _look(hub, folder)
+    _refuse_displaced(answer)
+    if answer.missing and answer.absent_mount:
+        raise BadRequest(f"it lacks its data: its disk is not mounted at {answer.absent_mount}. Mount it")
     if answer.missing:
         # Such a copy would take the place of the last good one.
         restore = restore_command(folder.namespace, folder.title)
@@ -159,6 +172,8 @@ async def save(
         parents=answer.host_folder.parents,
         was_empty=answer.is_empty,
         origins=answer.host_folder.origins,
+        mount_point=answer.host_folder.mount_point,
+        directory=answer.host_folder.directory,
     )
     async with contextlib.aclosing(stream_command(hub, node, command, data)) as outputs:
         async for output in outputs:
@@ -230,7 +245,10 @@ async def put_path(
     hub: "AgentHub", folder: HostFolder, path: bytes, data: AsyncIterator[bytes]
 ) -> AsyncGenerator[bytes | CopyResult, None]:
     """Returns the outputs of a PUT_PATH."""
-    node, _ = await _look(hub, folder)
+    node, answer = await _look(hub, folder)
+    _refuse_displaced(answer)
+    if answer.absent_mount and (answer.missing or answer.is_empty):
+        raise BadRequest(f"the disk of {folder.path} is not mounted at {answer.absent_mount}: mount it")
     command = _command(CopyCommand.PUT_PATH, folder, node)
     command.path = path
     return stream_command(hub, node, command, data)

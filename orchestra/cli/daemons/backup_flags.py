@@ -63,7 +63,8 @@ TARGET_FLAGS = (
     Flag(
         "force",
         "A restore deletes the pods that use the volume. Allow that even for pods that no "
-        "controller would recreate.",
+        "controller would recreate. For a folder that you name: also restore it if its disk is not mounted, "
+        "or if it has moved.",
         type="bool",
     ),
     Flag(

@@ -70,6 +70,10 @@ def plan_folder(
         excludes=sorted({*saved.excludes, *old.excludes}),
     )
     target.is_approved = path == own_path and target.nodes[0] in (saved.nodes[0], to)
+    if target.nodes[0] in saved.nodes:
+        # Another machine has other disks.
+        target.mount_point = saved.mount_point
+        target.directory = saved.directory
     lost = {node for each in (saved, old) if existing.isdisjoint(each.nodes) for node in each.nodes}
     return FolderPlan(target, sorted({saved.path, old.path} - {path}), sorted(lost))
 

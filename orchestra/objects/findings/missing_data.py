@@ -20,6 +20,20 @@ WAITS: Final = "waiting for data, because "
 IN_KEPT_VOLUME: Final = "its data is in the kept volume"
 # `FolderRecord.missing` for a node that was deleted. The leader sets it.
 NODE_IS_GONE: Final = "is gone with that node"
+# `FolderRecord.missing` while a running container has another directory than the one at the path.
+_IN_USE: Final = "is not the folder that its running pod uses, which"
+IN_USE_MOVED: Final = f"{_IN_USE} has moved to"
+IN_USE_COVERED: Final = f"{_IN_USE} lies hidden beneath a later mount"
+IN_USE_UNMOUNTED: Final = f"{_IN_USE} is on a disk that is no longer mounted there"
+IN_USE_DELETED: Final = f"{_IN_USE} was deleted"
+_IN_USE_REMEDIES: Final = {
+    IN_USE_MOVED: "the pod's newest data is in the moved folder: move that back, which needs no "
+    "restart, or stop the pod, copy the files to the path, and start it",
+    IN_USE_COVERED: "stop the pod, unmount the disk, and move the hidden files aside. Then mount the disk, "
+    "copy to it what it lacks, and start the pod",
+    IN_USE_UNMOUNTED: "mount the disk again, which needs no restart",
+    IN_USE_DELETED: "restart the pod, so that it gets the folder that is there now",
+}
 
 
 class GoodBackup(NamedTuple):
@@ -62,8 +76,14 @@ def of_folder(namespace: str, record: FolderRecord) -> Finding:
         problem = f"claim {namespace}/{record.claim} lacks its data: {place}"
     else:
         problem = f"the path {record.title or record.path} in namespace {namespace} lacks its data: {place}"
-    advice = record.remedy or remedy(namespace, record.claim or record.path, folder_steps(record), "")
+    fallback = remedy(namespace, record.claim or record.path, folder_steps(record), "")
+    advice = in_use_remedy(record.missing) or record.remedy or fallback
     return Finding(problem, advice, is_fatal=False, id=f"data/{namespace}/{record.key}", is_outage=True)
+
+
+def in_use_remedy(text: str) -> str:
+    """Returns "" unless a text says that a running pod has another folder. No backup is as new as that."""
+    return next((advice for why, advice in _IN_USE_REMEDIES.items() if why in text), "")
 
 
 def waiting_message(finding: Finding) -> str:

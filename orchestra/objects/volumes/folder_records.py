@@ -53,6 +53,7 @@ class Contents(NamedTuple):
     # The machine's boot ID, and whether a reboot empties the path.
     boot: str = ""
     is_volatile: bool = False
+    mount_point: str = ""
 
     @property
     def file_count(self) -> int:
@@ -72,6 +73,7 @@ class FolderRecord:
     claim_uid: str = ""
     # As in `Contents`. With no files, there is nothing to lose.
     directory: str = ""
+    mount_point: str = ""
     file_count: int = 0
     # Only for a volatile path, whose data is not expected after a reboot.
     boot: str = ""
@@ -83,7 +85,7 @@ class FolderRecord:
     is_closed: bool = False
     # While pods wait for the data: what the node has found, as in "is empty".
     missing: str = ""
-    # With `missing`: the folder beside it in which a restore has kept earlier content.
+    # With `missing`: where a restore has kept earlier content, or where the folder was moved while in use.
     set_aside: str = ""
     # For a use that has come here without its data: where that was last seen.
     former_node: str = ""
@@ -215,6 +217,7 @@ def refreshed(
     accepted = replace(
         record,
         directory=contents.directory,
+        mount_point=contents.mount_point,
         boot=contents.boot if contents.is_volatile else "",
         is_closed=is_closed,
         missing="",

@@ -1,7 +1,10 @@
 """The bind mounts and the dumps of Compose projects, through backups and back."""
 
+import contextlib
 import os
 import shutil
+import subprocess
+from pathlib import Path
 
 import pytest
 import pytest_asyncio
@@ -194,3 +197,72 @@ async def test_a_slow_dump_and_a_path_that_no_pod_may_mount_are_failed_sources(s
     assert "its command took more than 1 s" in said.err
     assert "lacks the path ./data in namespace tenant: no pod of the namespace has mounted" in said.err
     assert b"not the tenant's" not in (tmp_path / "backup").read_bytes()
+
+
+NOTES = """
+services:
+  app:
+    image: busybox
+    stop_grace_period: 1s
+    command: [sleep, "999"]
+    volumes: ["./disk/docs:/docs", "./cache:/cache"]
+    labels: {orchestra.dev/backup-skip-paths: /cache}
+"""
+
+
+@contextlib.contextmanager
+def mounted(disk: Path, point: Path):
+    subprocess.run(["mount", "--bind", disk, point], check=True)
+    try:
+        yield
+    finally:
+        subprocess.run(["umount", point], check=True)
+
+
+async def test_a_folder_that_is_unmounted_hidden_or_moved_is_neither_saved_nor_restored(site, tmp_path):
+    notes = site.project("notes", NOTES, {"cache/a": ""})
+    disk, point, file = tmp_path / "disk", notes.path / "disk", tmp_path / "backup"
+    (disk / "docs").mkdir(parents=True)
+    (disk / "docs/a").write_text("saved")
+    point.mkdir()
+    restore = f"snapshot restore-volumes {file} -n notes"
+
+    async def refused(why: str) -> None:
+        assert why in (await notes.type(f"snapshot save {file}2 --volumes", code=1)).err
+        assert why in (await notes.type(restore, code=1)).err
+
+    with mounted(disk, point):
+        await notes.type("compose up -d")
+        await notes.type(f"snapshot save {file} --volumes")
+        (point / "docs").rename(point / "docs.old")
+        await until(
+            site.client.summary, lambda summary: f"moved to {point}/docs.old" in str(summary.problems)
+        )
+        await refused(f"has moved to {point}/docs.old")
+        (point / "docs.old").rename(point / "docs")
+        await until(site.client.summary, lambda summary: "docs.old" not in str(summary.problems))
+        await notes.type("compose stop")
+
+    await refused(f"its disk is not mounted at {point}")
+    said = await notes.type(f"{restore} ./disk/docs", code=1)
+    assert not os.listdir(point)
+    await notes.type(said.err.splitlines()[-1].strip().removeprefix("orchestra "))
+    await notes.type("compose up -d")
+    with mounted(disk, point):
+        await until(site.client.summary, lambda summary: "hidden beneath" in str(summary.problems))
+        await refused("hidden beneath")
+
+    # The project moves after its last backup, and only its node remembers that.
+    await notes.type(f"snapshot save {file} --volumes")
+    await notes.type("compose down")
+    moved = site.project("moved", NOTES)
+    for name in ("disk", "cache"):
+        (notes.path / name).rename(moved.path / name)
+    await moved.type("compose -p notes up -d")
+    await moved.type("delete namespace notes")
+    said = await moved.type(f"snapshot restore-namespace {file} notes", code=1)
+    assert (f"it has moved to {moved.path}/disk/docs" in said.err, point.exists()) == (True, False)
+    await moved.type(said.err.splitlines()[-2].strip().removeprefix("orchestra "))
+    said = await moved.type(f"snapshot restore-namespace {file} notes")
+    assert f"volume start-empty {notes.path}/cache" in said.err
+    await moved.type("delete namespace notes")

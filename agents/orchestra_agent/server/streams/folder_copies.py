@@ -25,7 +25,8 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX, work_folder_of
 from orchestra_agent.volumes.copier.live.measuring import measure
-from orchestra_agent.volumes.persistent_volumes.folder_contents import search_contents
+from orchestra_agent.volumes.persistent_volumes import folder_places
+from orchestra_agent.volumes.persistent_volumes.folder_contents import directory_at, search_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
 from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
 
@@ -50,6 +51,7 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
         match command.verb:
             case CopyCommand.LOOK:
                 result = await asyncio.to_thread(folder.look, command)
+                result.displaced = await folder.why_displaced() if result.host_folder.path else ""
             case CopyCommand.HOLD:
                 await folder.hold(call)
             case CopyCommand.MARK_RESTORED:
@@ -127,6 +129,7 @@ class _Folder:
             result.is_empty = not result.kept or is_empty(self._real)
             result.host_folder.path = self._folder.path
             result.missing = self._why_missing()
+            self._locate(result)
         if result.kept:
             for parent in Path(self._folder.path).parents:
                 status = parent.stat()
@@ -137,6 +140,29 @@ class _Folder:
         if origin := self._records.origin(self._real):
             result.host_folder.origins.append(origin)
         return result
+
+    def _locate(self, result: CopyResult) -> None:
+        """Adds where the folder is, and where its data may be instead."""
+        saved = self._folder
+        result.host_folder.mount_point = folder_places.mount_point_of(self._real)
+        result.host_folder.directory = directory_at(self._real)
+        records = filter(None, map(folder_records.decode, saved.records))
+        former = [saved.mount_point, *(each.mount_point for each in records)]
+        result.absent_mount = folder_places.absent_mount(self._real, former)
+        if saved.directory not in ("", result.host_folder.directory):
+            same = (each for each in self._records.paths() if directory_at(each) == saved.directory)
+            result.moved_to = mountinfo.printable(next(same, ""))
+
+    async def why_displaced(self) -> str:
+        """Returns where a running pod keeps the folder's data, unless that is at its path or is deleted."""
+        catalog = self._context.volumes
+        pods = [
+            it for it in catalog.host_path_users.values() if it.metadata.namespace == self._folder.namespace
+        ]
+        found = await folder_places.find_displaced(
+            self._folder.path, pods, catalog, self._context.runtime.proc_directories
+        )
+        return f"{found.path} {found.why}" if found and not found.is_deleted else ""
 
     def _why_missing(self) -> str:
         for record in filter(None, map(folder_records.decode, self._folder.records)):

@@ -45,9 +45,13 @@ def read_contents(path: str, *, older_than: float | None = None, names_max: int 
         return Contents(boot=_boot_id())
     except PermissionError:
         return Contents(has_more=True)
-    # File systems reuse an inode's number at once.
-    directory = f"{os.statvfs(path).f_fsid:x}/{status.st_ino}.{syscalls.birth_time_ns(path)}"
-    contents = Contents(directory, boot=_boot_id(), is_volatile=_is_volatile(path))
+    mount = mountinfo.mount_of(path)
+    contents = Contents(
+        directory_at(path),
+        boot=_boot_id(),
+        is_volatile=is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs"),
+        mount_point=mountinfo.printable(mount.point) if mount else "",
+    )
     if not stat.S_ISDIR(status.st_mode):
         return contents._replace(files=(_hash(""),) if status.st_size else ())
     files = []
@@ -60,6 +64,15 @@ def read_contents(path: str, *, older_than: float | None = None, names_max: int 
         if is_file and (older_than is None or _is_older(entry, older_than)):
             files.append(_hash(entry.path.removeprefix(path)))
     return contents._replace(files=tuple(files), has_more=len(entries) > names_max)
+
+
+def directory_at(path: str) -> str:
+    """Returns `Contents.directory`. Raises: OSError."""
+    try:
+        # File systems reuse an inode's number at once.
+        return f"{os.statvfs(path).f_fsid:x}/{os.stat(path).st_ino}.{syscalls.birth_time_ns(path)}"
+    except (FileNotFoundError, NotADirectoryError, PermissionError):
+        return ""
 
 
 def set_aside_copy(path: str) -> str:
@@ -105,8 +118,3 @@ def _hash(relative_path: str) -> str:
 @cache
 def _boot_id() -> str:
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-
-
-def _is_volatile(path: str) -> bool:
-    mount = mountinfo.mount_of(path)
-    return is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs")

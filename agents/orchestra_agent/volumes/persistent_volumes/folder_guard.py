@@ -25,12 +25,18 @@ from orchestra.objects.volumes.host_paths import is_within
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import ConfigCache, ConfigKey, NotKnownYet
+from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.folder_contents import (
     read_contents,
     search_contents,
     set_aside_copy,
+)
+from orchestra_agent.volumes.persistent_volumes.folder_places import (
+    Displaced,
+    ProcDirectories,
+    find_displaced,
 )
 from orchestra_agent.volumes.persistent_volumes.host_folders import HostMount, mounts_of
 
@@ -90,12 +96,14 @@ class FolderGuard(Actor):
         catalog: VolumeCatalog,
         report: Callable[[str, wire.FolderReport], None],
         is_connected: Callable[[], bool],
+        proc_directories: ProcDirectories,
     ) -> None:
         self._node = node
         self._configs = configs
         self._catalog = catalog
         self._send = report
         self._is_connected = is_connected
+        self._proc_directories = proc_directories
         # By namespace and path.
         self._folders: dict[tuple[str, str], _Folder] = {}
         self._added = asyncio.Event()
@@ -200,15 +208,23 @@ class FolderGuard(Actor):
         was_in_use = self._is_in_use(folder)
         sought = folder_records.expectations(self._take_stored(folder), folder.record, use.identity)
         contents = await in_daemon_thread(partial(search_contents, use.path, sought))
+        displaced = await self._displaced(folder, contents)
         stored = self._take_stored(folder)
         own = folder.record
+        if displaced and not displaced.is_deleted and not own.approval:
+            # Two containers would write to two folders.
+            folder.record = replace(own, missing=displaced.why, set_aside=displaced.moved_to)
+            return False
         if own.claim_uid not in ("", use.claim_uid) and use.claim_uid:
             # Deleting the former claim was the choice to start afresh.
             own = FolderRecord(own.node, own.path, epoch=own.epoch)
         expected = folder_records.expectations(stored, own, use.identity)
         reasons = [folder_records.why_missing(each, contents, is_in_use=was_in_use) for each in expected]
         if reasons and all(reasons):
-            set_aside = await in_daemon_thread(partial(set_aside_copy, use.path))
+            is_kept = await in_daemon_thread(partial(os.path.exists, own.set_aside))
+            set_aside = (
+                own.set_aside if is_kept else await in_daemon_thread(partial(set_aside_copy, use.path))
+            )
             folder.record = replace(
                 folder_records.awaiting(own, expected[0], reasons[0]), set_aside=set_aside
             )
@@ -229,6 +245,12 @@ class FolderGuard(Actor):
         # A checkout has placeholders such as `.gitkeep`, and a rebuilt cluster has no record.
         is_unknown = not (own.approval or own.directory)
         return (is_unknown or own.approval == folder_records.START_EMPTY) and not contents.file_count
+
+    async def _displaced(self, folder: _Folder, contents: Contents) -> Displaced | None:
+        if contents.directory and contents.directory == folder.record.directory:
+            return None
+        pods = [pod for uid, pod in folder.pods.items() if uid in folder.running]
+        return await find_displaced(folder.record.path, pods, self._catalog, self._proc_directories)
 
     def _add_writer(self, folder: _Folder, pod: core.Pod, use: FolderUse, before: Contents) -> None:
         with contextlib.suppress(NotKnownYet):
@@ -284,7 +306,8 @@ class FolderGuard(Actor):
             try:
                 search = partial(search_contents, folder.record.path, [folder.record])
                 contents = await in_daemon_thread(search)
-            except OSError as error:
+                displaced = await self._displaced(folder, contents)
+            except (OSError, RuntimeFailure) as error:
                 log.debug("cannot read a host folder", path=folder.record.path, why=error)
                 return
             if is_closing:
@@ -292,7 +315,9 @@ class FolderGuard(Actor):
             self._take_stored(folder)
             record = folder.record
             why = folder_records.why_missing(record, contents, is_in_use=is_written)
-            if why or not is_written:
+            if displaced and not (why and displaced.is_deleted):
+                folder.record = replace(record, missing=displaced.why, set_aside=displaced.moved_to)
+            elif why or not is_written:
                 # If the data is back, the change of the stored record makes the waiting pods try again.
                 folder.record = replace(record, missing=why)
             elif not record.approval or folder.running:
@@ -346,7 +371,7 @@ class FolderGuard(Actor):
             folder.new_uses.clear()
             return None
         has_moved = any(folder.new_uses.intersection(it.uses) for it in self._all_stored(folder.namespace))
-        return record if stored is not None or record.file_count or has_moved else None
+        return record if stored is not None or record.file_count or record.missing or has_moved else None
 
     def _is_stored(self, folder: _Folder) -> bool:
         return self._unstored(folder) is None

@@ -55,17 +55,19 @@ class Record(NamedTuple):
 
 def mounts_of(pod: core.Pod, catalog: VolumeCatalog) -> list[HostMount]:
     """Returns the paths with data that a pod mounts, directly or through a claim."""
-    found = []
-    for volume in pod.spec.volumes:
-        bound = catalog.volume_of(pod.metadata.namespace, claim_name(pod, volume))
-        path = (
-            host_paths.path_of_volume(bound)
-            if bound
-            else host_paths.host_path_of(volume.volumeSource.hostPath)
-        )
-        if path:
-            found.append(HostMount(path, bool(host_paths.writable_targets(pod.spec, volume.name))))
-    return found
+    return [
+        HostMount(path, bool(host_paths.writable_targets(pod.spec, volume.name)))
+        for volume in pod.spec.volumes
+        if (path := host_path_of(pod, volume, catalog))
+    ]
+
+
+def host_path_of(pod: core.Pod, volume: core.Volume, catalog: VolumeCatalog) -> str:
+    """Returns "" unless the volume is a path with data."""
+    bound = catalog.volume_of(pod.metadata.namespace, claim_name(pod, volume))
+    return (
+        host_paths.path_of_volume(bound) if bound else host_paths.host_path_of(volume.volumeSource.hostPath)
+    )
 
 
 @contextlib.asynccontextmanager
@@ -131,10 +133,17 @@ class FolderRecords:
 
     def home(self, path: str) -> Path:
         """Returns the directory with a folder's record and the caches of its backups."""
-        return self._top / hashlib.sha256(f"{self._namespace} {path}".encode()).hexdigest()[:32]
+        return self._top / hashlib.sha256(os.fsencode(f"{self._namespace} {path}")).hexdigest()[:32]
 
     def get(self, path: str) -> Record | None:
         return _read(self.home(path))
+
+    def paths(self) -> list[str]:
+        """Returns the paths that pods of the namespace have written to, except those with symbolic links."""
+        found = ((home, _read(home)) for home in self._top.glob("*"))
+        return [
+            it.real_path for home, it in found if it and it.is_writable and self.home(it.real_path) == home
+        ]
 
     def put(self, path: str, record: Record) -> None:
         """Stores a record durably. Raises: OSError."""

@@ -16,7 +16,8 @@ from orchestra.master.backups.ledger.entries import is_stopped
 from orchestra.master.backups.restoring.history import SourceName, name_of
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
-from orchestra.objects.volumes.backups import DataSource
+from orchestra.objects.volumes.backup_choices import IS_EXCLUDED
+from orchestra.objects.volumes.backups import OPTED_OUT, DataSource
 from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized
 from orchestra.objects.volumes.inventory import WORKLOAD_KINDS, data_sources
 from orchestra.objects.workloads.replica_claims import IDENTITY, replica_claims_of, replica_number
@@ -67,6 +68,8 @@ class Contents:
     aliases: list[str] = field(default_factory=list)
     sources: dict[SourceName, set[Mount]] = field(default_factory=lambda: defaultdict(set))
     workloads: set[Subject] = field(default_factory=set)
+    # For a volume: its owner has chosen to leave it out, so its backups may be of any age.
+    is_excluded: bool = False
 
     def add(self, other: "Contents") -> None:
         for source, mounts in other.sources.items():
@@ -96,6 +99,8 @@ def subjects_of(objects: Objects) -> Subjects:
             contents.aliases[:0] = _compose_names(claim) if claim else []
             if source.folder:
                 contents.aliases.append(source.folder.path)
+            is_chosen = source.left_out in (IS_EXCLUDED, OPTED_OUT)
+            contents.is_excluded = is_chosen or (source.type == "folder" and _is_left_out(source))
             found[Subject(VOLUME, namespace, source.saved.claim)] = contents
             # A volume without a claim is a VolumeSnapshot's, or was retained.
             if not _is_left_out(source) and (claim or source.type != "volume"):
@@ -107,6 +112,11 @@ def subjects_of(objects: Objects) -> Subjects:
         contents.workloads.add(subject)
         _add_to_groups(found, metadata.namespace, pod_of(workload).metadata.labels, contents)
     return dict(found)
+
+
+def sources_in_use(subjects: Subjects) -> set[SourceName]:
+    """Leaves out the excluded ones. A claim that a workload still names counts, even if it was deleted."""
+    return {name for each in subjects.values() if not each.is_excluded for name in each.sources}
 
 
 def _is_left_out(source: DataSource) -> bool:

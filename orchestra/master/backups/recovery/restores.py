@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from orchestra.base.errors import OrchestraError
+from orchestra.master.backups.ledger.problems import time_text
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.recovery import names, parts
 from orchestra.master.backups.recovery.catalog import Catalog
@@ -10,7 +11,7 @@ from orchestra.master.backups.recovery.names import Contents, Subject, Subjects
 from orchestra.master.backups.recovery.selection import Found, live_subjects, look_up
 from orchestra.master.backups.recovery.together import restore_together
 from orchestra.master.backups.restoring import project_files
-from orchestra.master.backups.restoring.history import SourceName, Version
+from orchestra.master.backups.restoring.history import SourceName, Version, name_of
 from orchestra.master.backups.restoring.namespaces import Part, restore_namespace
 from orchestra.master.backups.restoring.sources import SavedSources
 from orchestra.master.backups.restoring.volumes import restore_volumes, stored_objects
@@ -107,8 +108,7 @@ async def _restore_deleted(
 
 
 async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:
-    # A claim that a workload still names counts, even if it was deleted long ago.
-    used = {name for contents in live.values() for name in contents.sources}
+    used = names.sources_in_use(live)
     versions = _versions(catalog, used & catalog.histories.keys(), selection.at)
     for name, version in versions.items():
         if selection.namespace in ("", name.namespace):
@@ -124,6 +124,14 @@ async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) 
                 f"An older series has more data of namespace {each}: see `orchestra backup list -n {each}`"
             )
     sources = await _sources(catalog, catalog.until(selection.at)[-1], versions)
+    known = {name for each in live.values() for name in each.sources}
+    excluded = known - used - set(map(name_of, sources.all))
+    for name, version in _versions(catalog, excluded & catalog.histories.keys(), selection.at).items():
+        if selection.namespace in ("", name.namespace):
+            catalog.restore.reporter.hint(
+                f"{catalog.histories[name].description} is excluded from backups, and is left as it is. If "
+                f"you name it, you get its backup of {time_text(version.backup.taken)}"
+            )
     if not sources.all:
         raise OrchestraError("the backup has no data that this cluster uses: see `orchestra backup list`")
     return await restore_volumes(catalog.restore, sources, ())

@@ -11,9 +11,10 @@ from orchestra.master.backups.restoring.files import check_restic, open_reposito
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.sources import SavedSources, full_copy, warn_of_flaws
 from orchestra.master.backups.restoring.workloads import Relocation
+from orchestra.objects.findings.missing_data import in_use_remedy
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.volumes.host_paths import is_within
-from orchestra.pb.backups_v1_pb2 import VolumeInput
+from orchestra.pb.backups_v1_pb2 import HasVolumeResponse, VolumeInput
 from orchestra.pb.copies_v1_pb2 import CopyResult, HostFolder
 
 
@@ -94,11 +95,32 @@ class FolderRestore:
             if saved in self._plans or data.folder is None:
                 await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
 
-    async def _keeps_shared(self, saved: SavedVolume, target: HostFolder) -> bool:
+    def _check_place(self, saved: SavedVolume, found: HasVolumeResponse, *, overwrite: bool) -> None:
+        """Raises OrchestraError if a folder's data is not lost, but out of its path's reach."""
+        command = self.sources.command_for(saved)
+        is_forced = self._restore.request.force and saved in self.sources.named_alone
+        may_be_elsewhere = (not found.has_data or found.is_empty) and not is_forced
+        if may_be_elsewhere and found.absent_mount:
+            raise OrchestraError(
+                f"its disk is not mounted at {found.absent_mount}: mount it. To restore the folder to the "
+                f"disk beneath that mount point instead, run:\n  {command} --force"
+            )
+        if may_be_elsewhere and found.moved_to:
+            raise OrchestraError(
+                f"it has moved to {found.moved_to} since this backup, and is still there: deploy its "
+                "workload with that path, as with `orchestra compose up` in the moved project. To restore "
+                f"it at its former path instead, run:\n  {command} --force"
+            )
+        if found.displaced and not overwrite:
+            advice = in_use_remedy(found.displaced)
+            raise OrchestraError(f"{found.displaced}: {advice}. To go back to the backup, run:\n  {command}")
+        if found.displaced:
+            self._restore.reporter.warn(f"Warning: {found.displaced}. What was written since stays there")
+
+    async def _keeps_shared(self, saved: SavedVolume, target: HostFolder, found: HasVolumeResponse) -> bool:
         """Whether a folder stays as it is, because others may use it and the user has not named it."""
         if saved in self.sources.named_alone:
             return False
-        found = await self._restore.client.has_folder(target)
         is_copy = target.namespace != saved.namespace and found.is_empty
         is_remote = found.is_remote and not is_copy
         if found.is_empty or found.is_missing:
@@ -118,8 +140,11 @@ class FolderRestore:
         restore = self._restore
         data = self.sources.all[saved]
         plan = self._plans.get(saved)
-        if plan and not overwrite:
+        found = HasVolumeResponse()
+        if plan and not (overwrite and data.problem):
             found = await restore.client.has_folder(plan.target)
+            self._check_place(saved, found, overwrite=overwrite)
+        if plan and not overwrite:
             if found.has_data and (plan.target.was_empty or not found.is_empty) and await self._is_own(plan):
                 place = f"{plan.target.path} on node {plan.target.nodes[0]}"
                 restore.reporter.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
@@ -136,7 +161,7 @@ class FolderRestore:
                 raise OrchestraError(lack)
             restore.reporter.warn(f"Warning: {self._title(saved)}: {lack}")
             return
-        if await self._keeps_shared(saved, plan.target):
+        if await self._keeps_shared(saved, plan.target, found):
             self._note_restored(saved)
             return
         warn_of_flaws(restore, saved, data)

@@ -9,7 +9,7 @@ import contextlib
 from collections.abc import Awaitable, Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from orchestra.base.errors import NotFound, OrchestraError
+from orchestra.base.errors import ApiError, NotFound, OrchestraError
 from orchestra.base.versions import release_of
 from orchestra.master.backups import namespace_plan as plan
 from orchestra.master.backups.namespace_plan import AWAITS_OWNERS, PlannedObject
@@ -28,6 +28,7 @@ from orchestra.objects import volumes
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.exposure.scopes import scope_of_cluster
+from orchestra.objects.findings.missing_data import start_empty_advice
 from orchestra.objects.kinds import (
     CLUSTER_ROLE_BINDING,
     CUSTOM_RESOURCE_DEFINITION,
@@ -137,6 +138,7 @@ class _NamespaceRestore:
         self._replaces_data = restore.request.overwrite or part is not None
         self._relocation = folders.relocation
         self._volumes = self._sources.all
+        self._inventory = data_sources({kind.resource: readable(stored, kind) for kind in INVENTORY_KINDS})
         self._storage = StorageRestore(restore, self._sources, stored)
         self._objects = RestoredObjects(restore, self._name)
         self._is_new_namespace = False
@@ -184,7 +186,11 @@ class _NamespaceRestore:
         for each in self._planned:
             if each.old_uid not in self._failed_uids:
                 await self._attempt(each, self._objects.finish(each))
-        for warning in (*self._warnings, *await self._missing_cluster_objects()):
+        for warning in (
+            *self._warnings,
+            *await self._missing_cluster_objects(),
+            *await self._unsaved_folders(),
+        ):
             restore.reporter.warn(f"Warning: {warning}")
         if self._kept and not self._replaces_data:
             restore.reporter.print_line(
@@ -206,8 +212,7 @@ class _NamespaceRestore:
         It prepares the other claims for creation. Raises: OrchestraError if data is missing.
         """
         request = self._restore.request
-        inventory = data_sources({kind.resource: readable(self._stored, kind) for kind in INVENTORY_KINDS})
-        left_out = {each.saved: each.left_out for each in inventory}
+        left_out = {each.saved: each.left_out for each in self._inventory}
         found = {}
         for each in claims:
             claim = each.obj
@@ -272,6 +277,25 @@ class _NamespaceRestore:
             if self._stored.get(kind, "", name) is not None and not await _exists(self._restore, kind, name)
         ]
         return [f"the namespace uses {each}, which this cluster lacks: create it" for each in sorted(missing)]
+
+    async def _unsaved_folders(self) -> list[str]:
+        """Returns a warning for each folder that pods will wait for, because the backup leaves it out."""
+        warnings = []
+        for each in self._inventory:
+            if (
+                each.folder
+                and each.node
+                and each.left_out
+                and each.saved.namespace == self._name == self._old_name
+            ):
+                # No pod waits for a folder that its node does not know, and an absent node is reported.
+                with contextlib.suppress(ApiError):
+                    if (await self._restore.client.has_folder(each.folder)).is_missing:
+                        warnings.append(
+                            f"pods wait for {each.description}, which is lost and is not in the backup, "
+                            f"because {each.left_out}. {start_empty_advice(self._name, each.folder.path)}"
+                        )
+        return warnings
 
     async def _look_up(self, planned: PlannedObject) -> None:
         if not self._is_new_namespace:

@@ -22,6 +22,10 @@ from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
 from tests.waiting import until
 
 
+async def no_containers() -> dict[str, str]:
+    return {}
+
+
 class Nodes:
     """Each call of `guard` makes an agent that knows only what the store has, as on a new card."""
 
@@ -32,7 +36,7 @@ class Nodes:
         self.writes = 0
 
     def guard(self, node: str = "n1") -> FolderGuard:
-        return FolderGuard(node, self.configs, VolumeCatalog(), self._store, lambda: False)
+        return FolderGuard(node, self.configs, VolumeCatalog(), self._store, lambda: False, no_containers)
 
     def _store(self, path: str, report: wire.FolderReport) -> None:
         record = folder_records.decode(report.record)

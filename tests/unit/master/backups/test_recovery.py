@@ -12,6 +12,7 @@ from orchestra.master.backups.recovery.paths import relative_paths
 from orchestra.master.backups.recovery.runner import collide
 from orchestra.master.backups.restoring.history import SourceName, histories
 from orchestra.objects.kinds import kind_of
+from orchestra.objects.volumes.backup_choices import EXCLUDED, folder_key, set_choices
 from orchestra.objects.volumes.backups import BACKUP
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
@@ -130,6 +131,26 @@ def meaning(text, *objects, namespace=""):
     subjects |= {Subject("volume", *each): names.volume_contents(each, each.claim) for each in titles}
     subject = names.only_one(names.matching(subjects, text, namespace), text, titles)
     return str(subject), sorted(each.claim for each in subjects[subject].sources)
+
+
+def test_a_restore_without_names_takes_no_old_backup_of_an_excluded_folder():
+    app = workload("app", "photos", "deleted")
+    app.spec.template.spec.nodeName = "n1"
+    for name in ("data", "cache"):
+        app.spec.template.spec.volumes.add(name=name).volumeSource.hostPath.path = f"/srv/{name}"
+        app.spec.template.spec.containers[0].volumeMounts.add(name=name, mountPath=f"/{name}")
+    namespace = core.Namespace(metadata={"name": "photos"})
+    set_choices(namespace, {folder_key("", "/srv/cache"): EXCLUDED})
+    objects = {
+        kind.resource: [it for it in (app, namespace) if kind_of(it) is kind] for kind in INVENTORY_KINDS
+    }
+    subjects = names.subjects_of(objects)
+    titles = {each.name: it.aliases[0] for each, it in subjects.items() if each.kind == names.VOLUME}
+    assert sorted(titles.values()) == ["/srv/cache", "/srv/data"]
+    assert {titles.get(it.claim, it.claim) for it in names.sources_in_use(subjects)} == {
+        "/srv/data",
+        "deleted",
+    }
 
 
 def test_a_name_is_ambiguous_only_if_its_meanings_have_different_data():

@@ -1,0 +1,132 @@
+"""Finds out where a host folder's data is, if not at its path. The synchronous functions block.
+
+A container keeps the directory that it has mounted, whatever later happens to the path on the host.
+"""
+
+import os
+import stat
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.objects.findings import missing_data
+from orchestra.objects.volumes import host_paths
+from orchestra.objects.volumes.host_paths import is_within, normalized
+from orchestra.pb import core
+from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.host_folders import host_path_of
+
+# As `Runtime.proc_directories`.
+ProcDirectories = Callable[[], Awaitable[Mapping[str, str]]]
+
+
+class Displaced(NamedTuple):
+    """A directory that a running container writes to, and that is no longer the one at its host path."""
+
+    path: str
+    # For `FolderRecord.missing`.
+    why: str
+    # Its present path, if it has one.
+    moved_to: str = ""
+
+    @property
+    def is_deleted(self) -> bool:
+        return self.why == missing_data.IN_USE_DELETED
+
+
+class _Bind(NamedTuple):
+    proc_directory: str
+    source: str
+    target: str
+
+
+async def find_displaced(
+    folder: str, pods: Iterable[core.Pod], catalog: VolumeCatalog, proc_directories: ProcDirectories
+) -> Displaced | None:
+    """Checks the pods' mounts of a folder and of its parts. A directory that still exists is preferred."""
+    writers = {pod.metadata.uid: pod for pod in pods if not host_paths.is_driver(pod.spec)}
+    if not writers:
+        return None
+    binds: list[_Bind] = []
+    for name, directory in (await proc_directories()).items():
+        uid, _, rest = name.partition("/")
+        if uid in writers:
+            binds += _binds_of(writers[uid], rest.partition("/")[0], directory, catalog)
+    return await in_daemon_thread(partial(_displaced_among, binds, folder))
+
+
+def _binds_of(pod: core.Pod, name: str, proc_directory: str, catalog: VolumeCatalog) -> Iterator[_Bind]:
+    paths = {each.name: host_path_of(pod, each, catalog) for each in pod.spec.volumes}
+    for container in (each for each in (*pod.spec.initContainers, *pod.spec.containers) if each.name == name):
+        for mount in container.volumeMounts:
+            path = paths.get(mount.name, "")
+            if path and not (host_paths.is_system_path(path) or mount.readOnly or mount.subPathExpr):
+                yield _Bind(
+                    proc_directory, normalized(f"{path}/{mount.subPath}"), normalized(mount.mountPath)
+                )
+
+
+def _displaced_among(binds: Iterable[_Bind], folder: str) -> Displaced | None:
+    real = os.path.realpath(folder)
+    inside = (
+        it for it in binds if is_within(it.source, folder) or is_within(os.path.realpath(it.source), real)
+    )
+    found = [each for each in map(_displacement, inside) if each and not is_within(each.moved_to, real)]
+    return min(found, key=lambda each: each.is_deleted, default=None)
+
+
+def _displacement(bind: _Bind) -> Displaced | None:
+    try:
+        mounts = [
+            each for each in mountinfo.read(f"{bind.proc_directory}/mountinfo") if each.point == bind.target
+        ]
+        # With several, the container has mounted something of its own there.
+        if len(mounts) != 1:
+            return None
+        used = os.stat(f"{bind.proc_directory}/root{bind.target}")
+        # Editors replace a single file whenever they save it.
+        if not stat.S_ISDIR(used.st_mode) or _is_at(used, bind.source):
+            return None
+    except OSError:
+        # The container has just ended, or the agent may not look into it or at the path.
+        return None
+    if not used.st_nlink:
+        return Displaced(bind.source, missing_data.IN_USE_DELETED)
+    paths = [
+        normalized(f"{each.point}/{os.path.relpath(mounts[0].root, each.root)}")
+        for each in mountinfo.read()
+        if each.device == mounts[0].device and is_within(mounts[0].root, each.root.rstrip("/"))
+    ]
+    real = os.path.realpath(bind.source)
+    # A disk may be mounted in several places.
+    paths.sort(key=lambda each: len(os.path.commonpath([each, real])), reverse=True)
+    if real in paths:
+        return Displaced(bind.source, missing_data.IN_USE_COVERED)
+    if moved_to := next((mountinfo.printable(each) for each in paths if _is_at(used, each)), ""):
+        return Displaced(bind.source, f"{missing_data.IN_USE_MOVED} {moved_to}", moved_to)
+    return Displaced(bind.source, missing_data.IN_USE_UNMOUNTED)
+
+
+def _is_at(status: os.stat_result, path: str) -> bool:
+    try:
+        return os.path.samestat(status, os.stat(path))
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+
+
+def mount_point_of(real_path: str) -> str:
+    """Returns the mount point of the file system that has a path, or would get it. Raises: OSError."""
+    path = Path(real_path)
+    mount = mountinfo.mount_of(str(next(filter(Path.exists, (path, *path.parents)))))
+    return mountinfo.printable(mount.point) if mount else ""
+
+
+def absent_mount(real_path: str, former_points: Iterable[str]) -> str:
+    """Returns one of a path's former mount points at which nothing is mounted, or "". Raises: OSError."""
+    present = mount_point_of(real_path)
+    path = mountinfo.printable(real_path)
+    absent = (each for each in former_points if len(each) > len(present) and is_within(path, each))
+    return max(absent, default="") if present else ""
