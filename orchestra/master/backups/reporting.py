@@ -128,7 +128,8 @@ class BackupReporter:
             )
         ledger = await progress.read_ledger(self.store, self.cluster)
         for name in request.accepted_sources:
-            if not (entries.emptied_sources(ledger, name) or inheritance.is_inherited(ledger, name)):
+            is_new = entries.was_recreated(ledger, name) or inheritance.is_inherited(ledger, name)
+            if not (is_new or entries.emptied_sources(ledger, name)):
                 raise BadRequest(f'`orchestra backup status` does not list "{name[:320]}" as Emptied')
         return pb.BackUpResponse(ticket=await progress.add_request(self.store, request, ledger))
 

@@ -127,3 +127,58 @@ async def test_files_volumes_and_a_deleted_project_come_back(site, tmp_path):
     assert "backup restore ./uploads" in str((await site.client.backups.report()).problems)
     await photos.type("backup restore ./uploads")
     await until(site.client.backups.report, lambda report: "backup restore" not in str(report), seconds=15)
+    await photos.type("backup disable")
+    await photos.type("delete namespace photos")
+
+
+WIKI = """
+services:
+  db:
+    image: busybox
+    restart: always
+    stop_grace_period: 1s
+    command: [sh, -c, 'seq 9999 >/data/system; touch /data/rows; exec sleep 999']
+    volumes: ["pg:/data"]
+    labels: {orchestra.dev/backup-command: "echo schema of the wiki; cat /data/rows"}
+volumes: {pg: {}}
+"""
+
+
+async def test_a_restore_does_not_guess_between_a_fresh_database_and_the_old_one(site, tmp_path):
+    wiki = site.project("wiki", WIKI, {})
+    await wiki.type("compose up -d")
+    await shell(wiki, "db", "echo old >/data/rows")
+    await enable(wiki, tmp_path)
+    await wiki.type("compose down -v")
+    await wiki.type("compose up -d")
+    await wiki.type("backup now")
+
+    async def offers(command):
+        lines = (await wiki.type(command, code=1)).err.splitlines()
+        return [each.removeprefix("  orchestra ") for each in lines if each.startswith("  orchestra ")]
+
+    old, new, _ = await offers("backup restore wiki dump --output -")
+    assert (await wiki.type(old.replace("=.", "=-"))).out.endswith("old\n")
+    assert (await wiki.type(new.replace("=.", "=-"))).out.endswith("wiki\n")
+    await wiki.type((await offers("backup restore wiki"))[0])
+    await wiki.type("compose up -d")
+    await shell(wiki, "db", "echo more >>/data/rows")
+    await wiki.type("backup now")
+
+    # The restored volume is in no doubt, even after it is gone.
+    await wiki.type("compose down -v")
+    said = await wiki.type("backup restore wiki rows --output -")
+    assert (said.out, "afresh" in said.err) == ("old\nmore\n", False)
+
+    await wiki.type("compose up -d")
+    await wiki.type("backup now")
+    await wiki.type((await offers("backup restore wiki rows"))[2])
+    assert (await wiki.type("backup restore wiki rows --output -")).out == ""
+
+
+async def test_a_backup_names_each_source_that_it_counts_as_missing(site, tmp_path):
+    pipes = site.project("pipes", WIKI.replace('"pg:/data"', '"./data:/data", "./pipe:/pipe"'), {})
+    os.mkfifo(pipes.path / "pipe")
+    await pipes.type("compose up -d")
+    said = await pipes.type(f"snapshot save {tmp_path}/backup --volumes")
+    assert "It lacks the path ./pipe in namespace pipes" in said.err

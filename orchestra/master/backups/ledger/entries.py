@@ -189,6 +189,12 @@ def emptied_sources(ledger: Ledger, name: str) -> list[Source]:
     return [source for source in ledger.sources if is_emptied(source) and is_named(source, name)]
 
 
+def was_recreated(ledger: Ledger, name: str) -> bool:
+    """Whether the copies under this name are of several volumes, or of a folder that began afresh."""
+    named = (source for source in ledger.sources if is_named(source, name))
+    return len({copy.volume for source in named for copy in source.copies}) > 1
+
+
 def accept_emptied(source: Source, now: int) -> None:
     """Makes the newest copy the measure for later ones."""
     source.accepted = now

@@ -22,8 +22,7 @@ from orchestra.master.backups.restoring.files import BackupSecrets, LocalBackup,
 from orchestra.master.backups.restoring.history import History, SourceName, Version
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.stored_objects import StoredObjects
-from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME
-from orchestra.objects.volumes import RESTORED_FROM
+from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.pb.trust_v1_pb2 import Keyring
@@ -55,7 +54,6 @@ class Catalog:
         self._unrelated: set[str] = set()
         # Why each of the destination's other series is not used.
         self._unused: dict[str, str] = {}
-        self._restored_volumes: set[str] = set()
         # Oldest first.
         self.backups: list[Backup] = []
         self.histories: dict[SourceName, History] = {}
@@ -88,10 +86,6 @@ class Catalog:
                 ledger, used[ledger.series], self.destination, self.restore.reporter, selection.at
             )
         self.backups = sorted(each for backups in used.values() for each in backups)
-        live = (await self.restore.client.list(PERSISTENT_VOLUME)).items
-        self._restored_volumes = {
-            each.metadata.name for each in live if RESTORED_FROM in each.metadata.annotations
-        }
         self.histories = history.histories(ledgers, int(time.time()), own.born)
 
     def require_backups(self) -> None:
@@ -144,7 +138,7 @@ class Catalog:
             self.mention_predecessor(title, version)
 
     def mention_predecessor(self, title: str, version: Version) -> None:
-        """Points to the other data that the user may want, if a source has been emptied or created again."""
+        """Points to the other data that the user may want, if a source's newest backup is not taken."""
         if self._job.request.selection.at:
             return
         name = history.name_of(version.saved)
@@ -156,13 +150,6 @@ class Catalog:
             self.restore.reporter.warn(
                 f"Warning: the newest backup of {title} {state}, so `{command}` takes that of "
                 f"{time_text(version.backup.taken)}, unless it has --at={time_text(newest.backup.taken)}"
-            )
-        # A fresh database can be too large to count as emptied.
-        earlier = of_source.before_recreation(version)
-        if earlier and version.saved.volume not in self._restored_volumes:
-            self.restore.reporter.warn(
-                f"Warning: {title} was created again, and started afresh. For its data from before, run:\n  "
-                f"{command} --at={time_text(earlier.backup.taken)}"
             )
 
     def repository_of(self, version: Version) -> Repository:

@@ -12,6 +12,7 @@ from orchestra.base.restic.nodes import Node
 from orchestra.base.restic.snapshot_files import LATEST, SnapshotFiles
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.names import VOLUME, Mount, Subject, merged
+from orchestra.master.backups.recovery.recreated import require_choice
 from orchestra.master.backups.recovery.selection import Found
 from orchestra.master.backups.restic.browsing import browse
 from orchestra.master.backups.restoring.history import SourceName, Version, name_of
@@ -129,8 +130,11 @@ async def find(
     return hits
 
 
-async def find_one(catalog: Catalog, selection: Selection, found: Found) -> Hit:
-    """Like `find`, and says which backup that is. Raises: OrchestraError unless one source has the path."""
+async def find_one(catalog: Catalog, selection: Selection, found: Found, *flags: str) -> Hit:
+    """Like `find`, and says which backup that is. Raises: OrchestraError unless one source has the path.
+
+    `flags` are as for `require_choice`.
+    """
     hits = [each[0] for each in (await find(catalog, selection, found)).values()]
     titles = {hit.version: found.titles[name_of(hit.version.saved)] for hit in hits}
     if len(hits) > 1:
@@ -139,6 +143,7 @@ async def find_one(catalog: Catalog, selection: Selection, found: Found) -> Hit:
             f"\n  {each}    ({title})" for each, title in zip(subjects, titles.values(), strict=True)
         )
         raise OrchestraError(f"several volumes have that path. Name one of these:{choices}")
+    await require_choice(catalog, selection, found, [hits[0].version], *flags)
     catalog.announce(titles[hits[0].version], hits[0].version)
     return hits[0]
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from orchestra.base.errors import OrchestraError
 from orchestra.master.backups.ledger.problems import time_text
 from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.recovery import names, parts
+from orchestra.master.backups.recovery import names, parts, recreated
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.names import Contents, Subject, Subjects
 from orchestra.master.backups.recovery.selection import Found, live_subjects, look_up
@@ -32,6 +32,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
         restore.reporter.warn(
             f"Warning: {found.titles[name]} has no backup from that time, and stays as it is"
         )
+    await recreated.require_choice(catalog, selection, found, versions.values())
     _announce(catalog, versions, found.titles)
     namespace = restore.request.to_namespace or subject.namespace
     running = live.get(_moved(subject, namespace), Contents()).workloads
@@ -113,6 +114,7 @@ async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) 
     for name, version in versions.items():
         if selection.namespace in ("", name.namespace):
             catalog.mention_predecessor(catalog.histories[name].title, version)
+            await recreated.mention(catalog, selection, version)
     absent = {
         name.namespace
         for name, history in catalog.histories.items()

@@ -115,9 +115,8 @@ def _tar(files: SnapshotFiles, top: Node) -> Iterator[bytes]:
 
 async def read_as_tar(catalog: Catalog, selection: Selection, write: Callable[[bytes], None]) -> None:
     """Passes the pieces of the archive to `write`, in another thread. Raises: OrchestraError."""
-    hit = await paths.find_one(
-        catalog, selection, await look_up(catalog, selection, await live_subjects(catalog))
-    )
+    found = await look_up(catalog, selection, await live_subjects(catalog))
+    hit = await paths.find_one(catalog, selection, found, "--output=.")
 
     def send(files: SnapshotFiles) -> None:
         for piece in _pieces(_tar(files, hit.nodes[-1])):

@@ -53,6 +53,8 @@ class Version(NamedTuple):
     is_damaged: bool = False
     # For a folder, as in `HostFolder.origins`. A restore clears them.
     origins: str = ""
+    # As in `Source`.
+    accepted: int = 0
 
     @property
     def is_good(self) -> bool:
@@ -73,12 +75,17 @@ class History(NamedTuple):
         return max(self.versions, key=lambda each: (not each.is_emptied, each.is_good, each.backup.taken))
 
     def before_recreation(self, version: Version) -> Version | None:
-        """Returns the last good version of the volume or folder that this version's has lately replaced."""
-        for each in reversed(self.versions):
-            is_other = each.saved != version.saved or version.origins not in ("", each.origins)
-            if is_other and each.is_good and 0 < version.backup.taken - each.backup.taken <= _DOUBT_SECONDS:
-                return each
-        return None
+        """Returns the last good version of the volume or folder that this version's has replaced.
+
+        That is None once the owner has accepted the new data.
+        """
+
+        def is_other(each: Version) -> bool:
+            return each.saved != version.saved or version.origins not in ("", each.origins)
+
+        # A claim may have got its retained volume back, so only what precedes its first copy counts.
+        before = [each for each in itertools.takewhile(is_other, self.versions) if each.is_good and each.size]
+        return before[-1] if before and version.accepted <= before[-1].backup.taken else None
 
 
 def ledger_in(store: KvStateMachine, series: str) -> Ledger:
@@ -171,6 +178,7 @@ def _joined(parts: Sequence[tuple[str, Source]], now: int, born: int) -> History
                     is_emptied,
                     is_damaged,
                     origins,
+                    source.accepted,
                 )
             )
             if not is_emptied:
