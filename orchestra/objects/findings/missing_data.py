@@ -26,7 +26,10 @@ IN_USE_MOVED: Final = f"{_IN_USE} has moved to"
 IN_USE_COVERED: Final = f"{_IN_USE} lies hidden beneath a later mount"
 IN_USE_UNMOUNTED: Final = f"{_IN_USE} is on a disk that is no longer mounted there"
 IN_USE_DELETED: Final = f"{_IN_USE} was deleted"
+# The same after the container has ended.
+WAS_MOVED_IN_USE: Final = "was moved while its pod ran, to"
 _IN_USE_REMEDIES: Final = {
+    WAS_MOVED_IN_USE: "move it back, because it has the newest data",
     IN_USE_MOVED: "the pod's newest data is in the moved folder: move that back, which needs no "
     "restart, or stop the pod, copy the files to the path, and start it",
     IN_USE_COVERED: "stop the pod, unmount the disk, and move the hidden files aside. Then mount the disk, "

@@ -241,7 +241,11 @@ async def test_a_folder_that_is_unmounted_hidden_or_moved_is_neither_saved_nor_r
         await refused(f"has moved to {point}/docs.old")
         (point / "docs.old").rename(point / "docs")
         await until(site.client.summary, lambda summary: "docs.old" not in str(summary.problems))
+        (point / "docs").rename(point / "docs.old")
+        await until(site.client.summary, lambda summary: "docs.old" in str(summary.problems))
         await notes.type("compose stop")
+        await refused(f"was moved while its pod ran, to {point}/docs.old")
+        (point / "docs.old").rename(point / "docs")
 
     await refused(f"its disk is not mounted at {point}")
     said = await notes.type(f"{restore} ./disk/docs", code=1)

@@ -12,6 +12,7 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.base.system.missing_files import create_if_missing
+from orchestra.objects.findings.missing_data import WAS_MOVED_IN_USE
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
 from orchestra.pb import core
@@ -51,7 +52,8 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
         match command.verb:
             case CopyCommand.LOOK:
                 result = await asyncio.to_thread(folder.look, command)
-                result.displaced = await folder.why_displaced() if result.host_folder.path else ""
+                if result.host_folder.path:
+                    result.displaced = await folder.why_displaced() or result.displaced
             case CopyCommand.HOLD:
                 await folder.hold(call)
             case CopyCommand.MARK_RESTORED:
@@ -146,9 +148,12 @@ class _Folder:
         saved = self._folder
         result.host_folder.mount_point = folder_places.mount_point_of(self._real)
         result.host_folder.directory = directory_at(self._real)
-        records = filter(None, map(folder_records.decode, saved.records))
+        records = list(filter(None, map(folder_records.decode, saved.records)))
         former = [saved.mount_point, *(each.mount_point for each in records)]
         result.absent_mount = folder_places.absent_mount(self._real, former)
+        for each in (it for it in records if result.missing and it.directory and "\0" not in it.set_aside):
+            if directory_at(each.set_aside) == each.directory:
+                result.displaced = f"{each.path} {WAS_MOVED_IN_USE} {each.set_aside}"
         if saved.directory not in ("", result.host_folder.directory):
             same = (each for each in self._records.paths() if directory_at(each) == saved.directory)
             result.moved_to = mountinfo.printable(next(same, ""))
