@@ -193,8 +193,10 @@ def plan_down(
         is_removed = is_selected(obj) or (is_data and key in released)
         is_deletable = not is_data or (volumes and is_deletable_volume(obj, project))
         # An update replaces an NFS volume, so it has no DATA_LABEL. Backups need it all the same.
-        if (claim := _nfs_claim_of(obj)) and claim not in only_read:
-            is_data, is_deletable = True, volumes
+        claim = _nfs_claim_of(obj)
+        if claim and claim not in only_read:
+            is_data = True
+            is_deletable = volumes
         if is_removed and is_deletable and key not in in_use:
             if template_of(obj) is None:
                 others.append(obj)

@@ -137,7 +137,10 @@ class VolumeHome:
 
     def _keep_excluded(self, old: Path) -> None:
         data = self.folder(DATA_FOLDER)
-        if data.exists() and (file := self._excludes_file(data)).exists():
+        if not data.exists():
+            return
+        file = self._excludes_file(data)
+        if file.exists():
             # What cannot be moved is still in the snapshot.
             carry_over(old, data, file.read_bytes().decode().split("\n"))
             file.unlink()

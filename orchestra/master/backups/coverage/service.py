@@ -59,8 +59,8 @@ class Coverage:
         if not request.names:
             raise BadRequest("name a claim, a folder or an application")
         plan = await asyncio.to_thread(choosing.plan_choice, await self._items.inventory_objects(), request)
-        for path, folder in () if request.includes else plan.parts:
-            if not await self._items.has_part(folder, path):
+        for path, folder in plan.parts:
+            if not request.includes and not await self._items.has_part(folder, path):
                 raise BadRequest(f"{path} does not exist on node {folder.nodes[0]}, so nothing was excluded")
         for name, changes in plan.changes.items():
             change = partial(choosing.apply_changes, changes=changes)

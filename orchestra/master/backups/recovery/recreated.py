@@ -32,7 +32,9 @@ async def _predecessor(catalog: Catalog, version: Version) -> Version | None:
 
 async def mention(catalog: Catalog, selection: Selection, version: Version) -> None:
     """Warns in a restore without names, which replaces only lost data."""
-    if not selection.at and (earlier := await _predecessor(catalog, version)):
+    if selection.at:
+        return
+    if earlier := await _predecessor(catalog, version):
         name = name_of(version.saved)
         catalog.restore.reporter.warn(
             f"Warning: {catalog.histories[name].title} was created again, and started afresh. For its data "
