@@ -32,7 +32,8 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
         restore.reporter.warn(
             f"Warning: {found.titles[name]} has no backup from that time, and stays as it is"
         )
-    await recreated.require_choice(catalog, selection, found, versions.values())
+    restored = [each for each in versions.values() if each.saved.type != "dump"]
+    await recreated.require_choice(catalog, selection, found, restored)
     _announce(catalog, versions, found.titles)
     namespace = restore.request.to_namespace or subject.namespace
     running = live.get(_moved(subject, namespace), Contents()).workloads
