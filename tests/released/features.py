@@ -61,7 +61,7 @@ async def use_vpn(laptop: Site, release: Path) -> None:
 
 
 async def use_compose_project(site: Site, release: Path) -> None:
-    """The project's containers find their data, and `up` with the same file changes nothing."""
+    """The project's containers find their data, and `up` with the same file only stores that file."""
     shutil.copytree(release / "notes", site.directory / "notes")
     compose = "-s", SERVER, "compose", "-f", "notes/compose.yaml"
     assert await site.until_answered(f"http://{NODE_ON_LAN}:8088/page") == "a page\n"
@@ -78,7 +78,8 @@ async def use_compose_project(site: Site, release: Path) -> None:
 
     before = await versions()
     await site.printed(*compose, "up", "--wait")
-    assert await versions() == before
+    changed = [name for (*_, name), each in (await versions()).items() if each not in before.values()]
+    assert changed == ["notes-compose-files"], changed
 
 
 async def _file_in_claim(site: Site, namespace: str, claim: str, name: str) -> str:
