@@ -11,7 +11,7 @@ class LiveSettings(Generic[T]):
     """The current settings, and the callbacks that apply them.
 
     `flags` returns the flags from which the current settings were made, as texts without secrets.
-    `portable_flags` returns those that are set and suit another machine, as a file for --config.
+    `portable_flags` returns the given flags that suit another machine, as a file for --config.
     """
 
     def __init__(

@@ -1,7 +1,7 @@
 """Implements `orchestra agent --reset`: removes everything that an agent has left on a machine.
 
 That is its containers and spawner, network devices, mounts, cgroups and files. The data of persistent volumes
-is kept, with the records of whose it is.
+is kept, with the records that name their claims.
 """
 
 import asyncio

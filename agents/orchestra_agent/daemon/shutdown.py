@@ -139,7 +139,7 @@ class AgentShutdown:
         await self.session.say_goodbye(restarting_s=0 if has_move_begun and not staying else RESTART_SECONDS)
         self.close()
         if staying:
-            # The pods that have moved must not have used up the time of those that stay.
+            # The staying pods get their full time, however long the other pods took to move.
             began = loop.time()
             notify.extend_stop_timeout(seconds + critical_s)
         grace_s = max(seconds - critical_s - (loop.time() - began), 0)

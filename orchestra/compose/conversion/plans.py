@@ -170,7 +170,7 @@ def plan_down(
     workloads = [obj for obj in objects if template_of(obj) is not None and is_selected(obj)]
     released = {name for obj in workloads for name in used_objects(obj)}
     removed_services = {name for obj in workloads for name in _services_of(obj)}
-    # A workload does not name the claims of former replicas, or of those that `orchestra scale` has added.
+    # A workload does not name the claims of former replicas, or of replicas added by `orchestra scale`.
     for obj in objects:
         volume = anonymous_volume_of(obj)
         if volume and volume.service in removed_services:

@@ -79,7 +79,7 @@ async def acquiring(
 ) -> AsyncIterator[None]:
     """Registers a starting pod, whose paths the block creates.
 
-    check: raises unless the paths have their data, and returns those that begin afresh.
+    check: raises unless the paths have their data, and returns the paths that begin empty.
 
     Raises: VolumeFailure during their restore.
     """

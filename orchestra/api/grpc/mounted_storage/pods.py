@@ -25,7 +25,7 @@ _MOUNT_SECONDS: Final = 90
 # A mount pod that a leader has left behind ends by itself.
 _LIFETIME_SECONDS: Final = 3 * 86400
 _NAME: Final = "mount"
-# The value of MOUNT_POD, by which a leader tells its own pods from those that an earlier one has left.
+# The value of MOUNT_POD, which distinguishes this leader's mount pods from an earlier leader's.
 _PROCESS: Final = secrets.token_hex(4)
 # The least that container runtimes accept, for a ResourceQuota that demands resources.
 _RESOURCES: Final = {"cpu": {"string": "10m"}, "memory": {"string": "16Mi"}}

@@ -178,7 +178,7 @@ def _report_unknown_images(
     request: PlanRequest,
     references: Mapping[str, str],
 ) -> None:
-    """Lists the images that the browser has yet to read, and refuses those that it cannot read."""
+    """Lists the images that the browser has yet to read, and refuses an unreadable image."""
     unchanged = [
         obj
         for obj, step in zip(converted.objects, result["apply"], strict=True)

@@ -62,7 +62,10 @@ class BackupImages:
         disk = RegistryDisk(data_dir / FOLDER)
         lost = set()
         async with open_destination(self._backup.location) as destination:
-            for digest in [*self._in_file, *(self._saved.sizes if self._saved else ())]:
+            digests = list(self._in_file)
+            if self._saved:
+                digests.extend(self._saved.sizes)
+            for digest in digests:
                 if disk.size(digest) is None and not await self._restore_piece(destination, disk, digest):
                     lost.add(digest)
         return lost

@@ -114,7 +114,7 @@ def _pods_of(cluster: ClusterObserved, node: core.Node) -> list[core.Pod]:
 
 
 def _staying_pods(cluster: ClusterObserved, pods: Sequence[core.Pod]) -> list[core.Pod]:
-    """Returns the pods that cannot move or would lose files, and those that a volume ties to one of them."""
+    """Returns the pods that cannot move or would lose files, and the pods that share their volumes."""
     running = [pod for pod in pods if not is_deleting(pod)]
     # A mirrored volume would fail over during the boot anyway, and take its pods along.
     uids = {pod.metadata.uid for pod in running if would_lose_files(pod) and not _has_mirror(cluster, pod)}
