@@ -7,11 +7,13 @@ from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_sur
 from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.control.insight.refs import ObjectName
 from orchestra.objects.findings.notifications import Mute
-from orchestra.objects.kinds import CRON_JOB, NODE, POD, STORAGE_CLASS
-from orchestra.objects.volumes import PROVISIONER
+from orchestra.objects.kinds import CRON_JOB, NODE, PERSISTENT_VOLUME, POD, STORAGE_CLASS
+from orchestra.objects.volumes import PROVIDED, PROVISIONER
+from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb.insight_v1_pb2 import Problem
+from tests.unit.control.controllers.storage.test_missing_data import claim_of_size
 from tests.unit.control.insight.route_checks.test_route_checks import running, service, site, workload
 from tests.unit.store import samples
 
@@ -120,6 +122,21 @@ async def test_the_disk_of_a_storage_class_fills_and_recovers():
             assert (list(survey.reports), survey.may_last(key, incident, 600)) == (keys, may_last)
         await cluster.objects.delete(STORAGE_CLASS, "", "big")
         assert not (await survey_of(cluster)).may_last(key, incident, 600)
+
+
+async def test_missing_data_is_sent_with_the_command_that_restores_it():
+    def lose_folder(volume):
+        volume.metadata.annotations.update({PROVIDED: "1Gi", FAILURE: f"/volumes/data{FOLDER_IS_MISSING}"})
+
+    async with running() as cluster:
+        await cluster.objects.create(claim_of_size("1Gi"))
+        await survey_of(cluster)
+        (volume,) = cluster.term.publisher.index.informers.of(PERSISTENT_VOLUME).list()
+        await cluster.objects.mutate(PERSISTENT_VOLUME, "", volume.metadata.name, lose_folder)
+        (report,) = (await survey_of(cluster)).reports.values()
+        assert report.severity == Severity.PROBLEM
+        assert "default/data lacks its data" in report.text
+        assert "orchestra backup restore volume/data -n default" in report.text
 
 
 async def test_a_route_does_not_quote_the_refusal_of_its_pods():
