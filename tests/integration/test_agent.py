@@ -51,7 +51,7 @@ def settings(master: Master, directory: Path, **words: Any) -> AgentSettings:
 
 @contextlib.asynccontextmanager
 async def running(given: AgentSettings) -> AsyncIterator[Agent]:
-    """An agent until the block ends; nothing of it is left then."""
+    """An agent until the block ends; only the folders of pods with emptyDirs are left then."""
     stop, agent = asyncio.Event(), Agent(given)
     task = asyncio.create_task(agent.run(stop))
     try:
@@ -64,8 +64,9 @@ async def running(given: AgentSettings) -> AsyncIterator[Agent]:
         await task
         if given.stop_pods_on_exit:
             assert clear_leftovers(given.data_dir) == 0, "a process was left"
-            pods = given.data_dir / "pods"
-            assert not pods.exists() or not list(pods.iterdir())
+            for left in given.data_dir.glob("pods/*"):
+                assert (left / "volumes").exists()
+                assert not (left / "account").exists()
 
 
 async def killed(given: AgentSettings, body: Callable[[Agent], Any]) -> None:
@@ -218,6 +219,29 @@ async def test_init_containers_prepare_a_volume_for_the_others(master: Master, t
         found = await seen(master, "two", is_running)
         assert found.status.initContainerStatuses[0].state.terminated.reason == "Completed"
         assert await said(master, "two", b"hi\nhi\n") == b"hi\nhi\n"
+
+
+async def test_an_empty_dir_outlasts_a_stop_of_the_pods_unless_it_is_in_memory(
+    master: Master, tmp_path: Path
+) -> None:
+    given = settings(master, tmp_path)
+    count = (
+        'for each in "$VOLUME_DISK" "$VOLUME_MEMORY"; do echo >>"$each/starts"; wc -l <"$each/starts"; done'
+    )
+    wanted = pod("counts", ["sh", "-c", f"echo $({count}); sleep 1000"])
+    for name, medium in (("disk", ""), ("memory", "Memory")):
+        wanted.spec.volumes.add(name=name).volumeSource.emptyDir.medium = medium
+        wanted.spec.containers[0].volumeMounts.add(name=name, mountPath=f"/{name}")
+    async with running(given):
+        await master.client.create(wanted)
+        await seen(master, "counts", is_running)
+        assert await said(master, "counts", b"1 1\n") == b"1 1\n"
+    (volumes,) = given.data_dir.glob("pods/*/volumes")
+    assert [each.name for each in volumes.iterdir()] == ["disk"]
+    assert (volumes / "disk/starts").read_text() == "\n"
+    async with running(given):
+        await master.client.delete("pods", "default", "counts")
+        await until(lambda: not volumes.parent.exists())
 
 
 async def test_an_agent_killed_and_started_again_takes_its_pods_over(master: Master, tmp_path: Path) -> None:

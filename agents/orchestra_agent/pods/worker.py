@@ -533,9 +533,10 @@ class PodWorker(MessageActor[Message]):
         has_empty_dir = any(each.volumeSource.HasField("emptyDir") for each in self._pod.spec.volumes)
         keeps_files = returns and (has_empty_dir or DOCKER_OPTIONS in metadata.annotations)
         async with self._runner.linking_log:
-            await asyncio.to_thread(
-                self.directory.remove_until_next_start if keeps_files else self.directory.remove
-            )
+            if keeps_files:
+                await asyncio.to_thread(self.directory.remove_until_next_start, self._pod)
+            else:
+                await asyncio.to_thread(self.directory.remove)
         self._context.reporter.report(self.pod_report())
         await self._ignore_failure(self._context.runtime.delete_checkpoint(self.uid))
         # This makes the agent forget the pod and its worker.

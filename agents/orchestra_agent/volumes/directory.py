@@ -268,11 +268,15 @@ class PodDirectory:
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         remove_tree(self.path)
 
-    def remove_until_next_start(self) -> None:
-        """Like `remove`, but keeps the containers' files, logs and emptyDirs, as a power cut does."""
+    def remove_until_next_start(self, pod: core.Pod) -> None:
+        """Like `remove`, but keeps the containers' files, logs and emptyDirs on disk, as a power cut does."""
         remove_views(KubeletRoot.of(self.data_dir), uid=self.path.name.rpartition("_")[2])
         for name in ("links", "used", "secrets", "account", "certificates"):
             remove_tree(self.path / name)
+        for volume in pod.spec.volumes:
+            # An agent that may not mount a tmpfs has such a volume on its disk.
+            if volume.volumeSource.emptyDir.medium:
+                remove_tree(self.volume(volume.name))
 
 
 def numbered_logs(folder: Path) -> list[Path]:
