@@ -58,6 +58,8 @@ class DrainsService:
         """Like `Step`, with both messages in protobuf's JSON form."""
         from google.protobuf import json_format
 
+        # Nothing is parsed for a caller without rights.
+        await CALLER.get().require(Attributes("list", "", "pods"))
         if len(body) > _JSON_BYTES_MAX:
             raise BadRequest("the request is too large")
         try:

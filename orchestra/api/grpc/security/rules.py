@@ -69,10 +69,11 @@ def _named_rule(right: Attributes, field: str) -> AccessRule:
     return lambda request: (right._replace(name=getattr(request, field)),)
 
 
-def _pull_rule(request: Any) -> Sequence[Attributes]:
+def pull_rule(request: Any) -> Sequence[Attributes]:
     if request.namespace and not request.node:
-        # A pod would get the same image from the node, with the same secrets.
-        return (Attributes("create", "", "pods", request.namespace),)
+        # Its pods would get the same image, with the same secrets. The right to create pods is not enough,
+        # since each node has it for its mirror pods.
+        return (Attributes("create", "apps", "statefulsets", request.namespace),)
     return (Attributes("create", "", "nodes", name=request.node, subresource="images"),)
 
 
@@ -145,7 +146,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         method: _named_rule(Attributes(verb, "", "nodes", subresource="images"), "node")
         for method, verb in (("List", "get"), ("Remove", "delete"), ("Prune", "delete"))
     }
-    | {"Pull": _pull_rule},
+    | {"Pull": pull_rule},
     "api.v1.Cluster": {
         "Version": requires_right(Attributes("get", path="/version")),
         "Status": requires_orchestra_right("get", "members"),

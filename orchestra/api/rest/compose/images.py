@@ -12,6 +12,7 @@ from typing import Final
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.grpc.images import ImagesService
+from orchestra.api.grpc.security.rules import pull_rule
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.compose.limits import RequestLimit
 from orchestra.api.rest.compose.messages import ImageSettings
@@ -42,13 +43,14 @@ class ImageReader:
         a node must have the image already.
         """
         namespace = call.query.text("namespace")
-        await CALLER.get().require(Attributes("create", "", kinds.POD.plural, namespace))
         request = pb.PullRequest(
             image=call.query.text("image"),
             secrets=await self._pull_secrets(namespace),
             namespace=namespace or "default",
             policy="Never" if call.query.text("pull") == "never" else "IfNotPresent",
         )
+        for right in pull_rule(request):
+            await CALLER.get().require(right)
         with self._limit.admit(CALLER.get().user.name):
             try:
                 async with asyncio.timeout(_PULL_MINUTES_MAX * 60):
