@@ -356,4 +356,4 @@ def test_a_restore_is_refused_only_if_it_does_not_fit(home, home_on, tmp_path):
     assert facts(repository.recover(small)) == facts(home / "data")
     with pytest.raises(OrchestraError, match=r"does not fit.*it needs 15 MiB"):
         repository.recover(small)
-    assert not (small / "backup").exists()
+    assert not (small / "recovery").exists()
