@@ -60,7 +60,7 @@ async def wake_all(agent: Agent) -> None:
         *(parts.kept_logs, parts.loads, parts.sites, parts.ingress, parts.vpn, parts.published_ports),
         *(parts.component_metrics, parts.network.mesh.node, parts.network.policies.enforcer),
         *(parts.traffic_probes, parts.faults, parts.docker_sockets, parts.network.pods.separator),
-        *(parts.pod_certificates, parts.node_views),
+        *(parts.pod_certificates, parts.node_views, parts.folder_guard),
     )
     for feature in features:
         await feature.get()
