@@ -22,10 +22,10 @@ _FILE: Final = "store.snapshot"
 # Saves the stopped master's data directory $2 and its key file $3, with the program $1, in a new folder of
 # $4. Prints that folder. Each uninstallation gets its own, because the next cluster may lack the earlier
 # Secrets.
-# The file is made elsewhere, because $4 may be inside $2, which must not change meanwhile.
+# The file is made in $5, because $4 may be inside $2, which must not change meanwhile. BusyBox needs six Xs.
 _SAVE: Final = f"""set -e; umask 066; mkdir -p "$4"; umask 077
-mkdir -p {RESTORE_FOLDER}
-draft=$(mktemp -d {RESTORE_FOLDER}/{_FOLDER_PREFIX}$(date -u +%Y%m%d-%H%M%S)-XXX)
+mkdir -p "$5"
+draft=$(mktemp -d "$5/{_FOLDER_PREFIX}$(date -u +%Y%m%d-%H%M%S)-XXXXXX")
 trap 'rm -rf "$draft"' EXIT
 "$1" snapshot save "$draft/{_FILE}" --data-dir "$2" --no-images >/dev/null
 [ -e "$draft/{_FILE}.keys" ] || [ ! -e "$3" ] || cp "$3" "$draft/{_FILE}.keys"
@@ -39,8 +39,8 @@ class Remains(NamedTuple):
     """What is kept of a cluster that ends."""
 
     data_objects: Sequence[DataObject] = ()
-    # Whether any node has a volume, or data in a host folder. It is False if no master has answered.
-    has_data: bool = False
+    # False only if a master has said that no node has a volume, or data in a host folder.
+    may_have_data: bool = True
 
 
 async def read_remains(cluster: SshClusterClient, warn: Callable[[str], None]) -> Remains:
@@ -49,16 +49,18 @@ async def read_remains(cluster: SshClusterClient, warn: Callable[[str], None]) -
         volumes = await cluster.get_objects(PERSISTENT_VOLUME)
         named = await cluster.get_objects(CONFIG_MAP, "-A", f"--field-selector=metadata.name={RECORDS}")
     except OrchestraError:
-        # `read_data_objects` has warned. A host that has volumes still keeps the store.
+        # `read_data_objects` has warned.
         return Remains(data_objects)
     has_folders = any(record.file_count for each in named for record in read_records(each))
-    return Remains(data_objects, has_data=has_folders or not all(map(is_marked_for_erasure, volumes)))
+    return Remains(data_objects, has_folders or not all(map(is_marked_for_erasure, volumes)))
 
 
 async def keep_store(remote: RemoteHost, data_dir: str, key_file: str, volumes_folder: str) -> str:
     """Saves the store of a host's stopped master, and returns its folder. Raises: OrchestraError."""
     remote.show_step("saving the cluster's objects")
-    saved = await remote.shell.run(_SAVE, releases.PROGRAM, data_dir, key_file, volumes_folder)
+    saved = await remote.shell.run(
+        _SAVE, releases.PROGRAM, data_dir, key_file, volumes_folder, RESTORE_FOLDER
+    )
     folder = saved.out.strip()
     remote.show_note(
         f"the cluster's objects and Secrets stay in {folder}, for root only. In the next cluster, "

@@ -221,7 +221,8 @@ async def uninstall(remote: RemoteHost, *, delete_data: bool, remains: Remains |
             # Only the default data directory is emptied. One that the user has chosen may hold other files.
             if delete_data:
                 await delete_kept_stores(remote, volumes_folder)
-            keeps_store = remains is not None and (remains.has_data or bool(kept))
+            has_store = remote.installed.has_joined(MASTER)
+            keeps_store = remains is not None and (bool(kept) or (has_store and remains.may_have_data))
             await _delete_master_data(remote, kept, volumes_folder, keeps_store=keeps_store)
         # The file ending in .new is left over if a write of the settings was interrupted.
         await shell.run('rm -f "$1" "$1.new"', settings_path(role))
