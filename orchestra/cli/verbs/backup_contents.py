@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import NotSupported, OrchestraError
+from orchestra.cli.local.progress import pluralize
 from orchestra.cli.printing.sizes import size_text
+from orchestra.cli.printing.tabs import printable
 from orchestra.cli.session import Session
 from orchestra.master.backups.contents import Contents
 from orchestra.store.persistence.backup_archive import DataArchiveWriter
@@ -59,25 +61,21 @@ def accept_lost_images(session: Session, images: "BackupImages", lost: set[str])
     session.warn(f"Warning: {images.describe_loss(lost)}: push them again")
 
 
-def _pluralize(count: int, noun: str) -> str:
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
-
-
 def print_contents(session: Session, contents: Contents) -> Contents:
     """Prints how many custom resources, images and volumes a backup holds, and returns these numbers.
 
     It warns of each item that could not be saved. With -o or --no-headers it prints only those warnings.
     """
     for problem in contents.problems:
-        session.warn(f"Warning: the backup lacks {problem}")
+        session.warn(printable(f"Warning: the backup lacks {problem}"))
     for flaw in contents.flaws:
-        session.warn(f"Warning: the backup of {flaw}")
+        session.warn(printable(f"Warning: the backup of {flaw}"))
     # Not every command that calls this function has these two flags.
     if getattr(session.options, "output", "") or getattr(session.options, "no_headers", False):
         return contents
     if object_counts := contents.custom:
-        kinds = _pluralize(len(object_counts), "custom kind")
-        objects = _pluralize(sum(object_counts.values()), "object")
+        kinds = pluralize(len(object_counts), "custom kind")
+        objects = pluralize(sum(object_counts.values()), "object")
         session.print_line(f"It holds {kinds} with {objects}")
     # `count.known` is how many items the cluster had, and `count.held` how many of them are in the backup.
     for noun, count, advice in (
@@ -90,9 +88,9 @@ def print_contents(session: Session, contents: Contents) -> Contents:
             session.hint(f"It holds no {noun}: {advice}")
     if contents.volumes.held or getattr(session.options, "volumes", False):
         for text in contents.absent:
-            session.hint(f"It lacks {text}, which had no data or was not covered then")
+            session.hint(printable(f"It lacks {text}, which had no data or was not covered then"))
         for text in contents.left_out[:_LEFT_OUT_LINES_MAX]:
-            session.hint(f"It leaves out {text}")
+            session.hint(printable(f"It leaves out {text}"))
         if len(contents.left_out) > _LEFT_OUT_LINES_MAX:
             session.hint(f"It leaves out {len(contents.left_out) - _LEFT_OUT_LINES_MAX} more")
     return contents
