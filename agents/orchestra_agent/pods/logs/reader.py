@@ -8,7 +8,7 @@ that rotation keeps the later ones for it (see `RotatingLogFile`).
 import asyncio
 import fcntl
 import os
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -196,14 +196,6 @@ def end_of_log(path: Path) -> str:
     finally:
         reader.close()
     return text.decode(errors="replace")
-
-
-async def read_log(path: Path, query: LogQuery, has_ended: Callable[[], bool]) -> AsyncIterator[bytes]:
-    """Yields a run's log as text, like `read_log_with_positions`, but without the positions."""
-    async with aclosing(read_log_with_positions(path, query, has_ended)) as pieces:
-        async for data, _ in pieces:
-            if data:
-                yield data
 
 
 async def read_log_with_positions(

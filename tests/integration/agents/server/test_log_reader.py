@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.pods.logs.reader import LogQuery, read_log
+from orchestra_agent.pods.logs.reader import LogQuery
 from orchestra_agent.runtime.spawner.containers.log_capture import FILES_WITH_SURPLUS_MAX, RotatingLogFile
-from tests.unit.agents.pods.logs.test_reader import lines, record
+from tests.unit.agents.pods.logs.test_reader import lines, read_log, record
 
 
 async def test_follow_reads_new_records_and_rotated_files_until_the_end(tmp_path: Path) -> None:

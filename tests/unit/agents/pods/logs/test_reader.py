@@ -4,6 +4,7 @@ import asyncio
 import os
 import resource
 from collections.abc import Callable
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra_agent.pods.logs.files import LogFailure, runs_of
-from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log, read_log_with_positions
+from orchestra_agent.pods.logs.reader import LogQuery, end_of_log, read_log_with_positions
 from orchestra_agent.runtime.spawner.containers.log_capture import Capture, RotatingLogFile, stamp
 
 STAMP = "2026-01-02T03:04:05.{:09d}Z"
@@ -23,6 +24,13 @@ def record(number: int, text: str, tag: str = "F", stream: str = "stdout") -> st
 
 def always() -> bool:
     return True
+
+
+async def read_log(path, query, has_ended):
+    async with aclosing(read_log_with_positions(path, query, has_ended)) as pieces:
+        async for data, _ in pieces:
+            if data:
+                yield data
 
 
 async def read(path: Path, *, ended: Callable[[], bool] = always, **words: object) -> str:
