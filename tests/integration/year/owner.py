@@ -1,6 +1,7 @@
 """An operator who types the manual's commands, follows the advice of `status`, and knows every row."""
 
 import asyncio
+import contextlib
 import copy
 import itertools
 import re
@@ -8,10 +9,11 @@ import shutil
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
+from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.matching import CONFIRMING_PATCH, UNCONFIRMED
+from orchestra.objects.workloads.replica_claims import anonymous_volume_of
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.integration.year.applications import REPLICATED_CLASS, applications
@@ -42,7 +44,11 @@ class Operator:
             await self.deploy(application)
 
     async def enable_backups(self):
-        await self.desk.type(f"backup enable {self.line.where.words} --password-file=password")
+        # At midnight, a daily backup would save rows that `note_backup` does not know of.
+        once_a_century = "--schedule='@every 876000h'"
+        await self.desk.type(
+            f"backup enable {self.line.where.words} --password-file=password {once_a_century}"
+        )
 
     async def back_up(self):
         await self.desk.type("backup now")
@@ -101,11 +107,20 @@ class Operator:
 
     async def places(self, application):
         """Returns the node with the data of each replica, also of one that is scaled away."""
-        found = {replica: pod.spec.nodeName for replica, pod in (await self.running(application)).items()}
-        for volume in (await self.site.client.list(PERSISTENT_VOLUME)).items:
-            claim = volume.spec.claimRef
-            if claim.namespace == application.name and claim.name.startswith("rows-db-"):
-                found[int(claim.name.removeprefix("rows-db-"))] = volumes.node_of(volume)
+        client = self.site.client
+        pods = await until(lambda: self.running(application), lambda pods: len(pods) == application.replicas)
+        found = {replica: pod.spec.nodeName for replica, pod in pods.items()}
+        for claim in (await client.list(PERSISTENT_VOLUME_CLAIM, application.name)).items:
+            if anonymous := anonymous_volume_of(claim):
+                replica = anonymous.number - 1
+            elif application.storage_class:
+                replica = int(claim.metadata.name.removeprefix("rows-db-"))
+            else:
+                continue
+            if claim.spec.volumeName:
+                found[replica] = volumes.node_of(
+                    await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+                )
         return found
 
     async def rows_in_replica(self, application):
@@ -157,6 +172,10 @@ class Operator:
         for application in waiting:
             code, commands = await self.advice_on(application)
             assert code != 0
+            for replica in range(application.replicas):
+                # The restore would hide a start on empty data. A replica that waits has no shell.
+                with contextlib.suppress(OrchestraError):
+                    assert await self.shell(application, replica, "cat /data/rows"), "it has started empty"
             for command in commands:
                 await self.desk.type(command)
 

@@ -43,27 +43,28 @@ async def update(operator, rng):
 
 async def scale(operator, rng):
     application = choose(operator, rng, lambda each: each.can_scale)
-    application.replicas = 3 - application.replicas
-    await operator.deploy(application)
-    await until(lambda: operator.running(application), lambda pods: len(pods) == application.replicas)
-    if application.replicas == 2:
-        # A backup must know a volume before its disk may be destroyed.
+    counts = [2, 1, 2] if application.replicas == 1 else [1]
+    for replicas in counts:
+        application.replicas = replicas
+        await operator.deploy(application)
+        await until(lambda: operator.running(application), lambda pods: len(pods) == application.replicas)
         await operator.check_and_write()
-        await operator.back_up()
+    # A backup must know a volume before its disk may be destroyed.
+    await operator.back_up()
 
 
 async def drain(operator, rng):
-    node = rng.choice(NODES)
+    queue = operator.applications[-1]
+    node = (await operator.places(queue))[0]
     await operator.desk.type(f"drain {node} --ignore-daemonsets --wait-for-replacements=false")
     await operator.switch_off(node)
-    queue = operator.applications[-1]
     assert await operator.rows_in(queue, 0) == queue.rows[0]
     await operator.switch_on(node)
     await operator.desk.type(f"uncordon {node}")
 
 
 async def new_card(operator, rng):
-    node = rng.choice(NODES)
+    node = (await operator.places(choose(operator, rng)))[0]
     lost = {}
     for application in operator.applications:
         if replicas := [
