@@ -70,7 +70,7 @@ class ImageCalls:
         `secrets` are the .dockerconfigjson values of pull secrets. `progress` is called with the bytes that
         have arrived and the total, which is 0 at first. `policy` is a container's `imagePullPolicy`.
 
-        If `node` is "", the master chooses one, and it takes only the right to create pods in `namespace`.
+        If `node` is "", the master chooses one, which takes the right to create StatefulSets in `namespace`.
         """
         request = pb.PullRequest(node=node, image=image, secrets=secrets, namespace=namespace, policy=policy)
         attempts = self._connection.attempts(timeout)

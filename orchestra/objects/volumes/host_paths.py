@@ -11,7 +11,7 @@ _NEVER_DATA: Final = re.compile(r"/|/(dev|proc|sys|var/run|run(?!/media/))(/.*)?
 _SYSTEM_PATH: Final = re.compile(
     r"/(etc|usr|var|tmp|var/tmp|var/lib)|/(bin|sbin|boot|lib(64)?|usr/(s?bin|lib\w*|share|src)|opt/cni"
     r"|etc/(localtime|timezone|TZ|hosts|hostname|resolv\.conf|machine-id|os-release|ssl|ca-certificates|cni)"
-    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker|containerd|cni|calico)"
+    r"|tmp/\.X11-unix|var/(log|lock|cache)|var/lib/(kubelet|docker(?!/volumes/)|containerd|cni|calico)"
     r"|(etc|opt)/orchestra|var/lib/orchestra(-agent|-restore)?)(/.*)?"
 )
 _KUBELET_FOLDER: Final = "/var/lib/kubelet"

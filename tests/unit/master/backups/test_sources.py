@@ -196,6 +196,8 @@ def test_a_project_that_is_down_keeps_its_labels_and_forgets_former_mounts():
         ({"iscsi": {"iqn": "a"}}, "true", "cannot mount"),
         ({"hostPath": {"path": "/srv"}}, "", ""),
         ({"hostPath": {"path": "/var/log"}}, "", "system"),
+        ({"hostPath": {"path": "/var/lib/docker/volumes"}}, "", "system"),
+        ({"hostPath": {"path": "/var/lib/docker/volumes/db/_data"}}, "", ""),
         ({"local": {"path": "/srv"}}, "true", ""),
     ],
 )
