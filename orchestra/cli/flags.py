@@ -76,7 +76,7 @@ class ParsedArguments:
         self.trailing_arguments: list[str] | None = None
         # The long names of the flags that appear on the command line.
         self.given_flags: set[str] = set()
-        # Those of them whose value a repetition has replaced.
+        # The given flags whose value a repetition has replaced.
         self.overridden_flags: set[str] = set()
         # Each flag, as typed, that needs no value and is followed by a possible one, with that argument.
         self.detached_values: list[tuple[str, str]] = []

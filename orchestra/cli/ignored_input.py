@@ -108,7 +108,7 @@ def refuse_ignored_input(command: Command, parsed: ParsedArguments) -> None:
     for problem in (*_value_problems(command, parsed, flags), *_combination_problems(command, parsed, flags)):
         raise UsageError(problem)
     if "stdin" in flags and "stdin" not in parsed.given_flags and _is_input_redirected():
-        raise UsageError("standard input would be dropped: add -i to pass it on, or else </dev/null")
+        raise UsageError("standard input would be dropped: add -i to pass it on, or </dev/null to drop it")
 
 
 def _value_problems(command: Command, parsed: ParsedArguments, flags: Mapping[str, Flag]) -> Iterator[str]:

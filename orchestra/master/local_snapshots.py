@@ -31,7 +31,7 @@ _DAYS: Final = 3
 
 
 def is_due(times: Collection[int], now: int) -> bool:
-    """Whether none of the snapshots is recent. Those from the future, of a wrong clock, do not count."""
+    """Whether none of the snapshots is recent. One that a wrong clock has dated ahead does not count."""
     return not any(now - _INTERVAL_SECONDS < taken <= now for taken in times)
 
 

@@ -36,7 +36,7 @@ async def start_empty(session: Session, name: str) -> int:
             f'nothing named "{name}" waits for its data in the namespace {namespace}: see `orchestra status`'
         )
     for each in released:
-        session.print_line(f"{each.path} on node {each.node} goes on with what it has")
+        session.print_line(f"{each.path} on node {each.node} starts with the files that it has now")
     return 0
 
 
@@ -68,4 +68,4 @@ async def _wait_for_leader(session: Session, name: str) -> None:
             return
         await asyncio.sleep(_POLL_SECONDS)
     command = f"orchestra describe pvc {name} -n {session.namespace}"
-    raise OrchestraError(f"the request stands, but the claim still waits: see `{command}`")
+    raise OrchestraError(f"the request is stored, but the claim still waits: see `{command}`")

@@ -238,7 +238,7 @@ COMMANDS = (
         commands=(
             Command(
                 name="backup enable",
-                summary="Show what backups would save, and on a terminal ask. Then turn on scheduled backups "
+                summary="Show what backups would save, and ask on a terminal. Then turn on scheduled backups "
                 "to s3://BUCKET/FOLDER or to a folder that all masters share, and take one as `backup now` "
                 "does. The files are read on this computer, and the cluster keeps the setting, which "
                 "replaces any earlier one. Without arguments, resume the backups of a restored cluster.",
@@ -278,7 +278,7 @@ COMMANDS = (
             ),
             Command(
                 name="backup include",
-                summary="Have backups save a claim, a folder or an application that they leave out.",
+                summary="Add a claim, a folder or an application that backups leave out.",
                 usage="NAME... [options]",
                 examples="orchestra backup include /mnt/library",
                 run=partial(backup_coverage.choose, includes=True),

@@ -26,9 +26,9 @@ async def release_claim(client: "Client", claim: storage.PersistentVolumeClaim) 
 async def release_folders(
     client: "Client", namespace: str, choose: Callable[[list[FolderRecord]], list[FolderRecord]]
 ) -> list[FolderRecord]:
-    """Lets pods start with whatever the chosen places have, and returns those. Raises: OrchestraError.
+    """Lets pods start with whatever the chosen folders have, and returns them. Raises: OrchestraError.
 
-    choose: gets the namespace's records.
+    choose: picks the folders from the namespace's records.
     """
     for _ in range(_ATTEMPTS_MAX):
         try:

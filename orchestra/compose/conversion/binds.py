@@ -424,7 +424,9 @@ class Binds:
         elif isinstance(content, CannotCopy) and mount.read_only:
             context.warn(mount.path, f"{name} {content}, so it is copied into the claim {claim} only once")
         else:
-            context.info(mount.path, f"{name} is copied into the claim {claim}, where it is from now on")
+            context.info(
+                mount.path, f"{name} is copied into the claim {claim}, which holds its data from now on"
+            )
 
     def _outermost_data_folder(self, name: str) -> str:
         """Returns the folder whose claim holds a source, so that nested mounts see each other's files."""

@@ -292,7 +292,9 @@ class _Mounts:
             owner.unsaved_volumes.add(target)
         elif is_global:
             why = "a global service keeps it only in its pods"
-            context.warn(entry.path, f"an update will need --renew-anon-volumes, and empty {target}: {why}")
+            context.warn(
+                entry.path, f"an update will erase {target}, and so needs --renew-anon-volumes: {why}"
+            )
         else:
             name = self._anonymous_claim(first, f"{owner.name}{target}", entry)
             if group is owner_group:

@@ -72,7 +72,7 @@ class ControllerGroup:
         self.authority = authority
         self.run_commands = run_commands
         self.why_unplaced = why_unplaced
-        # That of the volume copy controller, once it is declared.
+        # The observer of the volume copy controller, once that controller is declared.
         self.volume_observer: VolumeObserver | None = None
         # The master sets it if it can take backups.
         self.good_backups: GoodBackups = _no_backups

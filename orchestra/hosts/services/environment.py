@@ -57,7 +57,7 @@ def changed_in_session(
 ) -> dict[str, str]:
     """Returns the variables of an SSH session that replace stored ones, which the owner may have edited.
 
-    Those are the ones that have changed since the `former` session, and new ones that are not stored.
+    A variable counts if it has changed since the `former` session, or is new and not stored.
     """
     stored_names = {name.upper() for name in stored}
     return {

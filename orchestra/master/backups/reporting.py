@@ -138,7 +138,7 @@ async def _notes_on_projects(informers: Informers) -> list[str]:
     await informers.of(SECRET).synced.wait()
     projects = projects_without_files(informers.of(POD).list(), informers.of(SECRET).list())
     names = abbreviate_names(projects)
-    return [f"Backups lack the Compose files of {names} until its next `compose up`."] if projects else []
+    return [f"Backups lack the Compose files of {names} until the next `compose up`."] if projects else []
 
 
 async def current_inventory(informers: Informers) -> list[DataSource]:

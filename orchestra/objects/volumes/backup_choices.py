@@ -23,7 +23,7 @@ UNDECIDED: Final = "undecided"
 IS_EXCLUDED: Final = "`orchestra backup exclude` has left it out"
 AWAITS_CHOICE: Final = "earlier backups did not cover it, and it is neither included nor excluded yet"
 
-# Those of one namespace.
+# The choices of one namespace.
 Choices: TypeAlias = Mapping[str, str]
 
 

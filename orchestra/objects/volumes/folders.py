@@ -93,7 +93,7 @@ class _Mount(NamedTuple):
 
 
 class KnownNodes:
-    """The cluster's nodes, and those on which pods have had a host folder."""
+    """The cluster's nodes, and the nodes on which pods have had a host folder."""
 
     def __init__(self, nodes: Iterable[core.Node], config_maps: Iterable[core.ConfigMap]) -> None:
         self.names = {each.metadata.name for each in nodes}
@@ -114,7 +114,7 @@ def folder_sources(
     nodes: KnownNodes,
     choices: Mapping[str, Choices],
 ) -> list[DataSource]:
-    """Returns the folders that pods write to, and those of their projects that they read."""
+    """Returns the folders that pods write to, and the folders that they read in their Compose projects."""
     found = []
     saved: dict[_Place, DataSource] = {}
     # The parts of saved folders that are left out.

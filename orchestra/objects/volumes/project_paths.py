@@ -22,7 +22,7 @@ class ProjectPath(NamedTuple):
     path: str
     # As the Compose file has it, such as `./data`.
     source: str
-    # Those of its machine.
+    # The nodes of its machine.
     nodes: tuple[str, ...]
     service: str = ""
     target: str = ""

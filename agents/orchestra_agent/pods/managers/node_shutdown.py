@@ -89,15 +89,15 @@ def staying_pods(
 ) -> set[str]:
     """Returns the uids of the pods that stay on the node, to keep their files.
 
-    These are the pods that would lose files and cannot move, and in a reboot also those that could move. But
-    nobody promises that the machine returns, so no pod stays whose volume or lease is meant to fail over.
+    A pod that would lose files stays if it cannot move, and during a reboot even if it can. The machine may
+    never return, so a pod that is meant to fail over, by its volumes or its lease, does not stay.
     """
     from orchestra.objects import volumes
     from orchestra.objects.pods.fencing import is_pinned, needs_lease, needs_long_lease
     from orchestra.objects.pods.isolation import DOCKER_OPTIONS, RESUMES, would_lose_files
     from orchestra.objects.volumes.failover_readiness import REPLICA_STATE, claim_of
 
-    # By claim, for the volumes on this node.
+    # For each claim whose volume is on this node, whether that volume is replicated or mirrored.
     has_copy = {
         claim_of(each): volumes.is_mirrored(each) or REPLICA_STATE in each.metadata.annotations
         for each in all_volumes

@@ -196,7 +196,7 @@ def _chmod(safe_path: bytes, mode: int) -> None:
 
 
 def _attribute_changes(safe_path: bytes, node: Node) -> dict[bytes, bytes | None]:
-    """Returns the extended attributes to set, and None for those to remove."""
+    """Returns the extended attributes to change. The value None means removal."""
     changes = dict.fromkeys(tree.attribute_names(safe_path)) | nodes.attributes_of(node)
     changes.pop(tree.SELINUX_ATTRIBUTE.encode(), None)
     return changes

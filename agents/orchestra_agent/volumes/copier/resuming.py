@@ -24,7 +24,7 @@ def keep_progress(target: Path, snapshot: str) -> int:
     Returns the bytes that it occupies. Raises: OSError.
     """
     work = target.parent
-    # A name, unlike a file's content, is safe to read where a pod may have left anything.
+    # A pod may have put any kind of file here, so only names are safe to read.
     mark = work / f"of-{snapshot.encode().hex()[:128]}"
     kept_bytes = 0
     if os.path.lexists(mark) and target.is_dir() and not target.is_symlink():

@@ -67,9 +67,9 @@ def saved_volumes(data_dir: Path) -> Iterator[storage.PersistentVolume]:
 
 
 def forget_all_but_data(data_dir: Path) -> None:
-    """Deletes the saved objects, except those of plain volumes whose data is here. It blocks.
+    """Deletes the saved objects, but keeps the records of plain volumes with data here. It blocks.
 
-    With these the next cluster learns whose data that is, and starts no claim of that name empty.
+    The records tell the next cluster which claim owns the data, so that this claim does not start empty.
     """
     kept = {
         f"{each.metadata.name}{_SUFFIX}"

@@ -35,7 +35,7 @@ def storage_of(source: storage.PersistentVolume | HostFolder) -> Storage:
     spec = source.spec
     if not is_mounted_storage(source) or not spec.claimRef.name:
         raise BadRequest(
-            f'persistentvolume "{source.metadata.name}" is no claim\'s NFS, CSI or device volume'
+            f'persistentvolume "{source.metadata.name}" is not a bound NFS, CSI or device volume'
         )
     is_shareable = any(mode.endswith("Many") for mode in spec.accessModes)
     return Storage(spec.claimRef.namespace, spec.claimRef.name, is_shareable=is_shareable)

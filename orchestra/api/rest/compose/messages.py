@@ -103,7 +103,7 @@ class Plan(TypedDict):
     # The references of the project's images that `PlanRequest.images` lacks. Until these have been read, the
     # plan has no claims for their VOLUMEs, except for claims that exist already.
     unread_images: list[str]
-    # Those of them that must not be pulled.
+    # The unread images that must not be pulled.
     unpulled_images: list[str]
     # These objects and their pods must be gone before anything is applied.
     delete_before: list[PlanStep]

@@ -153,7 +153,7 @@ def _external_object(context: Context, group: Group, wanted: str, path: KeyPath)
     name = wanted if names.dns_subdomain(wanted) is None else dns_name(wanted)
     data_key = wanted if names.config_key(wanted) is None else name
     data: Mapping[str, bytes] | None = None
-    # Only those who may read a Secret see its uid, so the uid keeps the hash from revealing the content.
+    # Only a Secret's readers see its uid, so the uid keeps the hash from revealing the content.
     salt = ""
     if path[0] == "secrets":
         kind = "Secret"

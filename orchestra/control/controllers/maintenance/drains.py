@@ -1,4 +1,4 @@
-"""Carries out the steps of drains, for users and for the reboot controller. It remembers nothing."""
+"""Carries out the steps of drains, for users and for the reboot controller. It keeps no state."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace

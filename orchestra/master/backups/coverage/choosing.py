@@ -194,7 +194,7 @@ def newly_covered(objects: _Objects) -> Changes:
     while found := [
         source
         for source in _sources_after(objects, changes)
-        # A project's folder that its labels leave out counts too: those are gone after `compose down`.
+        # A project's folder that its labels leave out counts too, since `compose down` loses them.
         if source.is_default or (source.left_out and source.type == "folder")
         if source.key not in changes.get(source.saved.namespace, ())
     ]:

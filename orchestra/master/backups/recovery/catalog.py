@@ -1,4 +1,4 @@
-"""Finds a cluster's backups in its destination, including those from before it was restored or rebuilt."""
+"""Finds a cluster's backups in its destination, also from before it was restored or rebuilt."""
 
 import asyncio
 import time

@@ -21,7 +21,7 @@ class RecoveryJob:
     password: str = field(repr=False)
     # The master's keys.
     key_file: Path
-    # That of the cluster's series. While backups are paused, that of the series from which it was restored.
+    # The ledger of the cluster's series, or while backups are paused, of the series that was restored.
     ledger: Ledger
     master: MasterAccess
     # A private folder for downloads, which the leader removes.

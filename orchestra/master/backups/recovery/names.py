@@ -156,7 +156,7 @@ def _workloads(objects: Objects) -> Iterator[ApiObject]:
 
 
 def _contents_of(workload: ApiObject, sources: Sequence[DataSource], claims: _Claims) -> Contents:
-    """`sources` are those of its namespace. A claim that is not among them may be in a backup."""
+    """`sources` are the namespace's sources. A claim that is not among them may be in a backup."""
     pod = pod_of(workload)
     namespace = pod.metadata.namespace
     services = {origin.service for origin in containers_of(pod).values()}
@@ -183,7 +183,7 @@ def _contents_of(workload: ApiObject, sources: Sequence[DataSource], claims: _Cl
     for each in sources:
         if each.type == "dump" and each.saved.workload.partition("/")[2] in names:
             contents.sources[name_of(each.saved)] = set()
-    # Any backup of what is left out is older than those of the rest.
+    # Any backup of an excluded source is older than the other sources' backups.
     saved = {name_of(each.saved) for each in sources if not _is_left_out(each)}
     for left_out in {name_of(each.saved) for each in sources} - saved:
         contents.sources.pop(left_out, None)

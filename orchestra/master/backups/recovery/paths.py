@@ -30,7 +30,7 @@ class Hit(NamedTuple):
     snapshot: str
     # Relative to the source, and empty for all of it.
     path: bytes
-    # Those of the source's top, of each folder on the way, and of the path itself.
+    # The nodes of the source's top, of each folder on the way, and of the path itself.
     nodes: Sequence[Node]
     # The source is a single file or a dump, and `path` is its name.
     is_whole_file: bool

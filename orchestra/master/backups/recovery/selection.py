@@ -16,7 +16,7 @@ from orchestra.pb.recovery_v1_pb2 import Selection
 
 
 class Found(NamedTuple):
-    # What the name can mean, with only those sources that have backups.
+    # What the name can mean, with only the sources that have backups.
     matches: Subjects
     titles: Mapping[SourceName, str]
     # The newest backup that has the name, and its subjects. It may have none.

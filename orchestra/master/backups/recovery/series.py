@@ -8,7 +8,7 @@ from orchestra.master.backups.plan import Backup
 
 
 class Identity(NamedTuple):
-    """That of the namespace kube-system. A restored cluster keeps it, and a rebuilt one does not."""
+    """Identifies a cluster by its namespace kube-system, which a restore keeps and a rebuild does not."""
 
     uid: str
     born: int

@@ -151,9 +151,9 @@ async def restore_in_place(catalog: Catalog, selection: Selection) -> None:
     name = name_of(hit.version.saved)
     title = found.titles[name]
     if hit.version.saved.type == "dump":
-        raise OrchestraError("a dump has no place to go back to: fetch it with --output")
+        raise OrchestraError("a dump cannot be restored in place: fetch it with --output")
     if hit.is_whole_file or not hit.path:
-        raise OrchestraError(f"that is all of {title}: name that without a path, or set --output")
+        raise OrchestraError(f"the path is all of {title}: leave the path out, or set --output")
     live = next(
         (each for each in data_sources(await live_objects(restore.client)) if name_of(each.saved) == name),
         None,

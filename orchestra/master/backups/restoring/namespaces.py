@@ -49,7 +49,7 @@ from orchestra.store.replication.backups.backup import check_store
 
 
 class Part(NamedTuple):
-    """Some of a namespace. Its data replaces what exists, and its objects do not."""
+    """A part of a namespace to restore. It replaces existing data, but no existing object."""
 
     uids: Collection[str]
     sources: Sequence[SavedVolume]

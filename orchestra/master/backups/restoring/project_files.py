@@ -29,7 +29,7 @@ async def secrets_in(restore: Restore, namespace: str) -> list[core.Secret]:
 
 
 async def put_back(restore: Restore, namespace: str) -> int:
-    """Does that for the projects of a namespace, or of all for "". Returns the exit code."""
+    """Restores the files of a namespace's projects, or with "" of all. Returns the exit code."""
     if restore.request.to_namespace not in ("", namespace):
         return 0
     code = 0

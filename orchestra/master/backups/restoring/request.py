@@ -52,7 +52,7 @@ class Progress:
     step: str = ""
     # 0 if it is unknown.
     total_bytes: int = 0
-    # That of the step.
+    # The traffic of the step.
     traffic: Traffic = field(default_factory=Traffic)
 
     def begin(self, step: str, total_bytes: int = 0) -> None:

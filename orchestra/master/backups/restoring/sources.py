@@ -45,13 +45,13 @@ def full_copy(backup: LocalBackup, saved: SavedVolume) -> AsyncIterator[bytes]:
 
 
 class SavedSources:
-    """The sources of one backup, and those that `take_from` adds. The methods raise OrchestraError."""
+    """The sources of one backup, plus any that `take_from` adds. The methods raise OrchestraError."""
 
     def __init__(self, restore: Restore, backup: LocalBackup) -> None:
         self._restore = restore
         self.backup = backup
         self.all = volumes_of(backup.file)
-        # Those that the user has named themselves, and not by their application or namespace.
+        # The sources that the user has named directly, and not by their application or namespace.
         self.named_alone: set[SavedVolume] = set()
         self.kept_shared: set[SavedVolume] = set()
         self._from_others: dict[SavedVolume, LocalBackup] = {}
@@ -91,7 +91,9 @@ class SavedSources:
             good = each.choose()
             if good and each.versions[-1].is_emptied and not good.is_emptied:
                 self.take_from(await opened.get(good.backup.name, backup.secrets), good.saved)
-                self._restore.reporter.warn(f"It has {each.description} emptied: using {good.backup.name}")
+                self._restore.reporter.warn(
+                    f"In this backup, {each.description} is emptied: using {good.backup.name}"
+                )
 
     def _scheduled(self) -> Backup | None:
         """Returns None for a file of `snapshot save`, which belongs to no series."""

@@ -1,4 +1,4 @@
-"""Restores volumes and folders: those that are named, or else those whose data is lost."""
+"""Restores the named volumes and folders, or without names all whose data is lost."""
 
 import asyncio
 from collections.abc import Sequence
@@ -95,7 +95,7 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
 
 
 async def stored_objects(backup: LocalBackup, *, with_secrets: bool) -> StoredObjects:
-    """Loads a backup's objects, and the keys for those that are encrypted and needed."""
+    """Loads a backup's objects, and its keys if a needed object is encrypted."""
     store = await asyncio.to_thread(store_in_backup, backup.file)
     trust = read_trust(store)
     has_secret = backup.secrets.key_file or backup.secrets.password

@@ -40,8 +40,8 @@ class RotatingLogFile(Serializable):
     Other programs may truncate, rename or remove it, as logrotate does. The next record still goes to the
     same path, where a new file is created if necessary.
 
-    Files beyond `files_max` are the *surplus*. It stays while a follower has yet to read it, which that shows
-    with a shared flock(2) on the file that it reads. So a container need not wait for a slow follower.
+    Files beyond `files_max` are the *surplus*. They stay until every follower has read them. A follower holds
+    a shared flock(2) on the file that it reads. So a container need not wait for a slow follower.
 
     surplus_s: for how many seconds the surplus also stays for a follower that is about to come. If it is
         negative, there is never a surplus.

@@ -28,7 +28,7 @@ def is_idle(pid_1: int, stop_signal: int, members: Callable[[], list[int]], grac
     try:
         if _command(pid_1)[0] not in (*_SHELLS, "sleep", "tail") or _takes_signal(pid_1, stop_signal):
             return False
-        # A shell that has not run between two looks has started no child that both lists miss.
+        # If a shell was not scheduled between the two listings, they miss none of its children.
         first, second = ({pid: _waiting(pid) for pid in members()} for _ in range(2))
     except (OSError, ValueError, IndexError):
         # A process has just ended or is starting a program, or the duration of a sleep is unreadable.

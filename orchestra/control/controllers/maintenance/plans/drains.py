@@ -41,7 +41,7 @@ HANDOVER_SECONDS: Final = 60
 @dataclass(slots=True)
 class DrainStep:
     state: DrainState
-    # The pods that have yet to leave, and those of them to evict now.
+    # The pods that have yet to leave, and the subset to evict now.
     pods: list[core.Pod]
     evict: list[core.Pod] = field(default_factory=list)
     # Why a pod is not evicted yet, by its uid.
@@ -50,7 +50,7 @@ class DrainStep:
     volume_waits: dict[str, str] = field(default_factory=dict)
     replacement_waits: dict[str, str] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
-    # The writes that switching the machine off would leave behind, and that waiting does not save.
+    # Why switching the machine off would leave writes behind, however long the drain waits.
     failures: list[str] = field(default_factory=list)
 
     @property

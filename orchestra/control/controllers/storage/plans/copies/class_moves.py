@@ -46,7 +46,7 @@ def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task, wanted: 
         if node.metadata.name == task.node and not is_in_topology(wanted, node.metadata.labels):
             return f'the allowedTopologies of {name} exclude node "{task.node}"'
     if copies.chores:
-        return f'node "{copies.chores[0].node}" has yet to clear up {copies.chores[0].what}'
+        return f'node "{copies.chores[0].node}" has yet to clean up {copies.chores[0].what}'
     return ""
 
 
@@ -68,7 +68,7 @@ def admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
 
 
 def _new_places(observed: VolumeObserved, copies: Copies, task: Task) -> list[tuple[Copy, str]]:
-    """Returns each copy with its node after the move. Those beside the data go with it."""
+    """Returns each copy with its node after the move. A copy on the data's node moves along."""
     kept = [each for each in copies.all() if each is not copies.replica or each.node != task.node]
     return [(each, task.node if each.node == observed.node else each.node) for each in kept]
 
@@ -81,7 +81,7 @@ def _in_new_home(commands: Commands, task: Task) -> Commands:
 
 
 def _preparation(observed: VolumeObserved, copies: Copies, task: Task) -> tuple[str, list[Commands]] | None:
-    """Returns the next entry for `Task.carried`, and the commands that earn it."""
+    """Returns the next entry for `Task.carried`, and the commands that complete it."""
     places = _new_places(observed, copies, task)
     if _CHECKED not in task.carried:
         nodes = sorted({task.node, *(node for _, node in places)})
