@@ -267,3 +267,8 @@ def only_one(matches: Subjects, text: str, titles: Mapping[SourceName, str]) -> 
         raise OrchestraError(f'"{text}" is ambiguous. Name one of these:{"".join(choices)}')
     ranks = {NAMESPACE: 0, PROJECT: 1, VOLUME: 3}
     return min(with_data, key=lambda subject: (ranks.get(subject.kind, 2), subject))
+
+
+def named_alone(matches: Subjects) -> set[SourceName]:
+    """Returns the sources that a name means directly, and not as parts of an application or a namespace."""
+    return {name for subject, match in matches.items() if subject.kind == VOLUME for name in match.sources}

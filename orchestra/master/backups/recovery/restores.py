@@ -63,9 +63,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
 
 
 def _named_alone(found: Found, versions: Mapping[SourceName, Version]) -> set[SavedVolume]:
-    own = {
-        name for each, match in found.matches.items() if each.kind == names.VOLUME for name in match.sources
-    }
+    own = names.named_alone(found.matches)
     return {version.saved for name, version in versions.items() if name in own}
 
 

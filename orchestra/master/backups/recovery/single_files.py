@@ -14,13 +14,15 @@ from orchestra.base.restic import nodes
 from orchestra.base.restic.nodes import Node
 from orchestra.base.restic.snapshot_files import SnapshotFiles
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.master.backups.recovery import paths
+from orchestra.client import Client
+from orchestra.master.backups.recovery import names, paths
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.paths import Hit
 from orchestra.master.backups.recovery.selection import live_subjects, look_up
 from orchestra.master.backups.restoring.history import name_of
 from orchestra.master.backups.restoring.workloads import live_objects
-from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.volumes.claim_sources import is_mounted_storage
 from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.recovery_v1_pb2 import Selection
@@ -143,6 +145,13 @@ def _frames(files: SnapshotFiles, hit: Hit) -> Iterator[Frame]:
     yield Frame(end="")
 
 
+async def _is_on_shared_storage(client: Client, target: VolumeInput) -> bool:
+    """Whether a drill in a second cluster would reach the same files."""
+    if target.volume:
+        return is_mounted_storage(await client.get(PERSISTENT_VOLUME, "", target.volume))
+    return bool(target.host_folder.nfs_server) or (await client.has_folder(target.host_folder)).is_remote
+
+
 async def restore_in_place(catalog: Catalog, selection: Selection) -> None:
     """Puts a path back into its volume or folder, while the pods run. Raises: OrchestraError."""
     restore = catalog.restore
@@ -163,6 +172,11 @@ async def restore_in_place(catalog: Catalog, selection: Selection) -> None:
     target = VolumeInput(host_folder=live.folder, path=hit.path)
     if live.folder is None:
         target.volume = (await restore.client.get(PERSISTENT_VOLUME_CLAIM, *name)).spec.volumeName
+    if name not in names.named_alone(found.matches) and await _is_on_shared_storage(restore.client, target):
+        raise OrchestraError(
+            f"{title} is on storage that another cluster may use too. To write there, repeat the command "
+            f"with the name {names.Subject(names.VOLUME, *name)}"
+        )
     path = os.fsdecode(hit.path)
     loop = asyncio.get_running_loop()
 

@@ -172,6 +172,13 @@ def test_a_name_is_ambiguous_only_if_its_meanings_have_different_data():
     assert meaning("pvc/rows", db, twin, namespace="wiki") == ("volume/rows -n wiki", ["rows"])
 
 
+def test_a_source_is_named_alone_only_by_its_own_name():
+    rows = SourceName("shop", "rows")
+    contents = names.volume_contents(rows, "rows")
+    assert names.named_alone({Subject("deployment", "shop", "web"): contents}) == set()
+    assert names.named_alone({Subject(names.VOLUME, *rows): contents}) == {rows}
+
+
 def test_an_application_is_restored_without_its_volume_that_backups_leave_out():
     volume = storage.PersistentVolume(metadata={"name": "v", "annotations": {BACKUP: "false"}})
     volume.spec.claimRef.MergeFrom(core.ObjectReference(namespace="shop", name="cache"))
