@@ -239,6 +239,7 @@ async def list_scheduled(session: Session) -> int:
 async def status(session: Session) -> int:
     """Checks a backup, and prints what it holds."""
     _output_format(session)
+    from orchestra.master.backups.destinations import open_destination
     from orchestra.master.backups.restoring.files import decrypted, download_whole, is_locked
     from orchestra.master.backups.restoring.images import BackupImages
     from orchestra.master.backups.stored_file import checked_summary
@@ -247,7 +248,8 @@ async def status(session: Session) -> int:
     async with stored_backup(session) as stored:
         if is_locked(stored):
             await download_whole(stored)
-            _print_figures(session, *checked_summary(stored.file), {"locked": True})
+            async with open_destination(stored.location) as destination:
+                _print_figures(session, *await checked_summary(destination, stored.file), {"locked": True})
             session.hint("It is encrypted. To verify that you can open it, set --password-file or --key-file")
             return 0
         async with decrypted(stored) as backup:

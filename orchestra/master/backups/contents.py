@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from orchestra.images.registry.backups import image_records_in
-from orchestra.master.backups.images.layout import saved_images_in
+from orchestra.master.backups.parts.image_layout import saved_images_in
 from orchestra.master.backups.restic.layout import KEYS_ITEM, volumes_in
 from orchestra.objects.kinds import (
     CUSTOM_RESOURCE_DEFINITION,

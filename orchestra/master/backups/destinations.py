@@ -14,6 +14,7 @@ from typing import Protocol
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import FILE_BYTES_MAX
+from orchestra.master.backups.errors import DestinationUnavailable
 from orchestra.master.backups.settings import Location
 from orchestra.store.persistence.disk import SystemDisk
 
@@ -65,6 +66,8 @@ class LocalFolder:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        # If it is set, nothing is written once this file is gone, as when the disk was unmounted.
+        self.anchor = ""
 
     def path_of(self, name: str) -> Path:
         """Returns where a file is, to read it in place."""
@@ -95,6 +98,8 @@ class LocalFolder:
         return False
 
     def _store(self, name: str, chunks: Iterable[bytes]) -> None:
+        if self.anchor and not (self._path / self.anchor).exists():
+            raise DestinationUnavailable(f"{self._path} was unmounted or emptied during the backup")
         disk = SystemDisk()
         target = self._path / name
         # The name of a cluster's folder of restic repositories also begins with orchestra-ID-, so `put`

@@ -4,7 +4,7 @@ from orchestra.base.errors import OrchestraError
 
 
 class DestinationUnavailable(OrchestraError):
-    """The S3 service has not answered, or has reported a failure of its own. Another attempt may work."""
+    """The destination is gone, does not answer, or reports a failure of its own. Another attempt may work."""
 
 
 class NoAnswer(DestinationUnavailable):

@@ -15,7 +15,7 @@ from typing import Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import BackupDestination
+from orchestra.master.backups.destinations import BackupDestination, LocalFolder
 from orchestra.master.backups.encryption import SEGMENT_BYTES, Segments
 from orchestra.objects.volumes.backups import parse_volume_item
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX
@@ -36,10 +36,14 @@ class StoredContent:
     name: str
     size: int
     segments: Segments | None = None
+    # The local folder that has the file, if the destination does not have these bytes.
+    folder: Path | None = None
 
     async def chunks(
         self, destination: BackupDestination, start: int, stop: int
     ) -> AsyncGenerator[bytes, None]:
+        if self.folder:
+            destination = LocalFolder(self.folder)
         while start < stop:
             end = min(start - start % _REQUEST_BYTES + _REQUEST_BYTES, stop)
             stored = self.segments.around(start, end) if self.segments else range(start, end)

@@ -31,6 +31,11 @@ class Backup:
         """The name of the backup's file."""
         return f"orchestra-{self.series}-{datetime.fromtimestamp(self.taken, UTC):%Y%m%dT%H%M%SZ}{SUFFIX}"
 
+    @property
+    def spare_name(self) -> str:
+        """The name of a copy of the file, which exists while a change of the password overwrites that."""
+        return f"{self.name.removesuffix(SUFFIX)}.spare{SUFFIX}"
+
 
 def backups_among(sizes: Mapping[str, int]) -> list[Backup]:
     """Returns the scheduled backups among files, oldest first. `sizes` maps file names to sizes in bytes."""

@@ -1,29 +1,38 @@
 """Writes a scheduled backup's file to the destination, and reads it back.
 
 With a password it is encrypted, except for what listings and retention need: the references to
-restic's repositories and to images, and a `Summary`.
+restic's repositories and to parts, and a `Summary`.
 """
 
+import hmac
 import json
+import os
 import re
+import shutil
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
+from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.master.backups import encryption
 from orchestra.master.backups.contents import Contents, Count, contents_of
 from orchestra.master.backups.destinations import BackupDestination
-from orchestra.master.backups.images.layout import IDS_ITEM
 from orchestra.master.backups.job import BackupJob
+from orchestra.master.backups.outline import is_bulk
+from orchestra.master.backups.parts import store_layout, store_transfer
+from orchestra.master.backups.parts.image_layout import IDS_ITEM
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import Damaged, DataArchiveDamaged, WrongIdentity
 from orchestra.store.persistence.snapshots import disk_failure
 from orchestra.store.replication.backups.backup import BackupInfo, check_backup
+
+if TYPE_CHECKING:
+    from orchestra.master.backups.parts.custody import Custody
 
 # The names of all items of `restic/layout.py` begin with this.
 _PUBLIC_PREFIX: Final = "restic"
@@ -38,18 +47,42 @@ class Summary(NamedTuple):
     contents: Contents
 
 
-async def store_file(destination: BackupDestination, job: BackupJob) -> bool:
+async def store_file(destination: BackupDestination, job: BackupJob, custody: "Custody | None") -> bool:
     """Stores `job.file`. Returns whether the destination has confirmed its checksum. Raises: OrchestraError.
 
-    `job.file` may be encrypted afterwards, until `read_back` replaces it.
+    With `custody`, `job.file` is encrypted afterwards, until `read_back` replaces it.
     """
-    if job.restic is not None:
-        password, secret_keys = _password_and_keys(job)
-        try:
-            encryption.encrypt_in_place(job.file, password, secret_keys, _public_items(job.file))
-        except OSError as error:
-            raise disk_failure(job.file, error) from error
-    return await destination.put(job.backup.name, job.file)
+    if custody is None:
+        return await destination.put(job.backup.name, job.file)
+    password, secret_keys = _password_and_keys(job)
+    try:
+        public = _public_items(job.file)
+        if not _has_bulk(job.file):
+            # The ledger is in the store, which `snapshot save` writes in clear.
+            key = hmac.digest(custody.ledger.image_key, secret_keys[-1] if secret_keys else b"", "sha256")
+            thin = store_layout.split(job.file, job.backup.series, key, _spool(job))
+            await store_transfer.upload(custody, thin.parts, _spool(job))
+            job.file.write_bytes(thin.encode())
+            public.append((store_layout.IDS_ITEM, thin.parts.encode().encode(), ""))
+        encryption.encrypt_in_place(job.file, password, secret_keys, public)
+    except OSError as error:
+        raise disk_failure(Path(error.filename or job.file), error) from error
+    await custody.require_ownership()
+    is_confirmed = await destination.put(job.backup.name, job.file)
+    await custody.confirm()
+    return is_confirmed
+
+
+def _has_bulk(file: Path) -> bool:
+    """A retry takes over full copies from the time before the password. A thin file cannot hold those."""
+    with closing(DataArchive(SystemDisk(), file)) as archive:
+        return any(is_bulk(each.name) and each.size for each in archive.items())
+
+
+def _spool(job: BackupJob) -> Path:
+    folder = job.file.with_name("parts")
+    folder.mkdir(exist_ok=True)
+    return folder
 
 
 async def read_back(
@@ -58,6 +91,7 @@ async def read_back(
     """Downloads a stored backup to `job.file`, decrypts it, and verifies it. Raises: OrchestraError.
 
     With `only_end`, `job.file` is what was just stored, and stands in for the download if both end alike.
+    The parts that this job has just uploaded or found are not downloaded.
     """
     offset = max(job.file.stat().st_size - _END_BYTES, 0)
     if not only_end or await destination.read(name, offset) != SystemDisk().read(job.file, offset):
@@ -68,8 +102,13 @@ async def read_back(
             if key is None:
                 raise OrchestraError(f"{name} has another password than this master: move that file away")
             encryption.decrypt(job.file, key, job.file)
+        if thin := store_layout.read_thin_file(job.file):
+            await store_transfer.make_whole(destination, thin, _spool(job), job.file)
+            shutil.rmtree(_spool(job))
         check_backup(job.file)
-    except (DataArchiveDamaged, Damaged, WrongIdentity) as error:
+    except (DataArchiveDamaged, Damaged, WrongIdentity, store_transfer.LostPart) as error:
+        if isinstance(error, store_transfer.LostPart):
+            await destination.delete(error.path)
         # If the file stayed, it would count among the backups that are kept, and a restore would pick it.
         await destination.delete(name)
         raise OrchestraError(f"{name} was damaged when it was read back, and is deleted") from error
@@ -104,12 +143,16 @@ def _without_output(problem: str) -> str:
     return re.sub(r"(its command [^:]*): .*", r"\1", problem, flags=re.DOTALL)
 
 
-def checked_summary(file: Path) -> Summary:
-    """Verifies an encrypted backup without a key. Raises: OrchestraError, OSError."""
+async def checked_summary(destination: BackupDestination, file: Path) -> Summary:
+    """Verifies an encrypted backup and its store's parts without a key. Raises: OrchestraError, OSError."""
     encryption.check_without_key(file)
     with closing(DataArchive(SystemDisk(), file)) as archive:
         info, contents = decode_summary(archive.read(_SUMMARY_ITEM))
-    return Summary(replace(info, bytes=file.stat().st_size), contents)
+        parts = store_layout.part_list_in(archive)
+    if parts:
+        await store_transfer.download(destination, parts, spool=None)
+    size = await in_thread(os.path.getsize, file)
+    return Summary(replace(info, bytes=size), contents)
 
 
 def encode_summary(summary: Summary) -> bytes:

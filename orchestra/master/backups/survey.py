@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path, PurePath
 from typing import Final
 
@@ -64,6 +64,28 @@ def _read_mounts(path: str) -> dict[PurePath, str]:
         return mounts.parse_mounts(Path(path).read_text(errors="replace"))
     except (FileNotFoundError, PermissionError):
         return {}
+
+
+def expects_backups(job: BackupJob) -> bool:
+    """Whether the destination has to have some of the cluster's earlier backups."""
+    is_same = job.ledger.destination.location == str(job.location)
+    return is_same and bool(job.ledger.backups) and not job.request.accepts_destination
+
+
+async def require_backups(job: BackupJob, destination: BackupDestination) -> None:
+    """Raises OrchestraError if they are all gone. An empty folder may be a mount point without its disk."""
+    if not expects_backups(job):
+        return
+    with suppress(FileNotFoundError):
+        if any(each.series == job.backup.series for each in plan.backups_among(await destination.sizes())):
+            return
+    # A listing may lag behind.
+    if await destination.size(plan.Backup(job.ledger.backups[-1].taken, job.backup.series).name) is None:
+        where = f" on master {job.master}" if isinstance(job.location, Path) else ""
+        raise OrchestraError(
+            f"{entries.ALL_ARE_GONE}{where} (bring them back, or begin there afresh with "
+            f"`orchestra backup now --accept-destination`): {job.location}"
+        )
 
 
 async def catch_up(

@@ -2,6 +2,7 @@
 
 import copy
 import os
+import secrets
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -17,8 +18,10 @@ from orchestra.master.backups.settings import BucketAddress
 from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.trial_restore import restore_on_trial
 from orchestra.pb.ledger_v1_pb2 import Activity, Ledger, StoredBackup
+from orchestra.security.pki.encryption import KEY_BYTES
 
 if TYPE_CHECKING:
+    from orchestra.master.backups.parts.custody import Custody
     from orchestra.master.backups.restic.saving import ResticBackup
 
 
@@ -27,21 +30,22 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
 
     Raises: OrchestraError, in which case no earlier backup has been deleted.
     """
-    ledger = Ledger(series=job.backup.series)
+    ledger = Ledger(series=job.backup.series, image_key=secrets.token_bytes(KEY_BYTES))
     ledger.MergeFrom(job.ledger)
     if isinstance(job.location, BucketAddress):
         on_activity = _showing_waits(job.location.line, on_activity)
         job.location.line.is_proven = ledger.destination.location == str(job.location) or job.is_tried_out
     on_activity(Activity(step="checking the destination"))
     place = survey.locate(job, ledger)
-    async with open_destination(job.location, create=True) as destination:
-        stored = await survey.catch_up(job, ledger, destination, place)
+    async with open_destination(job.location, create=not survey.expects_backups(job)) as destination:
+        await survey.require_backups(job, destination)
         ledger.password_failure = ""
         if job.password_change is not None:
             from orchestra.master.backups.enabling.passwords import change_password
 
             failure = await change_password(job, destination, lambda step: on_activity(Activity(step=step)))
             ledger.password_failure = entries.shortened(failure)
+        stored = await survey.catch_up(job, ledger, destination, place)
         if job.is_survey:
             return BackupOutcome(job.backup, ledger=ledger, is_stored=False)
         is_first = not (job.ledger.backups and stored)
@@ -49,11 +53,14 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
             from orchestra.master.backups.recovery import predecessors
 
             await predecessors.review(job, ledger, destination, is_first=is_first)
-        restic = None
+        restic = custody = None
         if job.restic is not None:
+            from orchestra.master.backups.parts.custody import Custody
             from orchestra.master.backups.restic.saving import ResticBackup
 
             restic = ResticBackup(job, job.restic, destination, ledger)
+            custody = Custody(job, ledger, destination, restic.traffic)
+            await custody.claim()
         traffic = restic.traffic if restic else Traffic()
         # If an interrupted attempt has stored a backup for this time, that one is verified instead.
         retries = {each.taken for each in ledger.backups if each.taken != each.round}
@@ -62,12 +69,13 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         if backup is None:
             if not await _add_data(job, ledger, destination, restic, on_activity):
                 return BackupOutcome(job.backup, traffic=traffic, ledger=ledger, is_stored=False)
-            await _add_images(job, destination, traffic, on_activity)
+            await _add_images(job, custody, on_activity)
             on_activity(Activity(step="storing the backup's file"))
             # The disk may have been unmounted meanwhile.
             survey.locate(job, ledger)
+            await survey.require_backups(job, destination)
             # The file is stored last, so that a backup is listed only once all its data is in place.
-            is_confirmed = await store_file(destination, job)
+            is_confirmed = await store_file(destination, job, custody)
             backup = replace(job.backup, size=job.file.stat().st_size)
         on_activity(Activity(step="restoring the backup on trial"))
         await read_back(destination, backup.name, job, only_end=is_confirmed)
@@ -82,7 +90,7 @@ async def run_job(job: BackupJob, on_activity: Callable[[Activity], None] = lamb
         else:
             # Also after a retry, because a round does not prune the repository of a source that it lacks.
             on_activity(Activity(step="deleting expired backups"))
-            ledger.prune_failure = await _prune(job, ledger, destination, restic)
+            ledger.prune_failure = await _prune(job, ledger, destination, restic, custody)
     return BackupOutcome(
         backup,
         ledger.prune_failure
@@ -141,14 +149,14 @@ async def _add_data(
 
 
 async def _add_images(
-    job: BackupJob, destination: BackupDestination, traffic: Traffic, on_activity: Callable[[Activity], None]
+    job: BackupJob, custody: "Custody | None", on_activity: Callable[[Activity], None]
 ) -> None:
-    if job.restic is not None and job.restic.images:
+    if custody is not None and job.restic is not None and job.restic.images:
         from orchestra.client import Client
-        from orchestra.master.backups.images.saving import ImageUpload
+        from orchestra.master.backups.parts.image_upload import ImageUpload
 
         async with Client(job.restic.server, credentials=job.restic.credentials) as client:
-            await ImageUpload(job, destination, client, traffic, on_activity).run()
+            await ImageUpload(job, custody, client, on_activity).run()
 
 
 def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
@@ -169,29 +177,37 @@ def _enter(job: BackupJob, ledger: Ledger, backup: plan.Backup) -> None:
 
 
 async def _prune(
-    job: BackupJob, ledger: Ledger, destination: BackupDestination, restic: "ResticBackup | None"
+    job: BackupJob,
+    ledger: Ledger,
+    destination: BackupDestination,
+    restic: "ResticBackup | None",
+    custody: "Custody | None",
 ) -> str:
     """Deletes expired backups, and then the data that only they needed. Returns why that failed, or ""."""
     retention.trim(ledger, job.keep_periods)
     keep = job.keep or retention.COPIES_MAX
     expired = retention.expired(ledger, keep, job.keep_periods, job.keep_deleted_seconds)
     try:
+        if custody is not None:
+            await custody.require_ownership()
         for taken in sorted(expired):
             # If all backups are kept, only the ledger forgets them.
             if job.keep:
-                await destination.delete(plan.Backup(taken, ledger.series).name)
+                backup = plan.Backup(taken, ledger.series)
+                if job.password_change is not None:
+                    await destination.delete(backup.spare_name)
+                await destination.delete(backup.name)
             entries.forget_backups(ledger, {taken})
         if restic is not None and job.keep and (expired or ledger.prune_failure):
             # A retry's file needs the snapshots of its round, even if a user has deleted the round's file.
-            rounds = (plan.Backup(each.round, ledger.series) for each in ledger.backups)
-            await restic.prune(kept={*plan.backups_among(await destination.sizes()), *rounds})
+            times = {time for each in ledger.backups for time in (each.round, each.taken)}
+            known = (plan.Backup(each, ledger.series) for each in times)
+            await restic.prune(kept={*plan.backups_among(await destination.sizes()), *known})
         if restic is not None and not job.retried:
             await restic.review_unsaved()
             await restic.delete_abandoned()
-        if restic is not None and job.keep and (expired or ledger.prune_failure):
-            from orchestra.master.backups.images.saving import prune_images
-
-            await prune_images(job, destination)
+        if custody is not None and job.keep and (expired or ledger.prune_failure):
+            await custody.prune()
     except (OrchestraError, OSError) as error:
         return entries.shortened(str(error))
     return ""

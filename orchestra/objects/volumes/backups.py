@@ -179,7 +179,8 @@ def destination_files(series: str = "?" * 12) -> list[str]:
     They are recognized by name, because a node may have the destination at any path, or serve its bucket.
     """
     stem = f"orchestra-{series}"
-    return [f"{stem}-restic", f"{stem}-images", f"{stem}-????????T??????Z.snapshot", f".{stem}-*.part"]
+    endings = "restic", "images", "store", "????????T??????Z.snapshot", "????????T??????Z.spare.snapshot"
+    return [*(f"{stem}-{each}" for each in endings), f".{stem}-*.part"]
 
 
 def backup_entry_for(volume: storage.PersistentVolume) -> SavedVolume | None:

@@ -8,10 +8,12 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.master.backups.destinations import LocalFolder
-from orchestra.master.backups.job import BackupJob, ResticJob
+from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
+from orchestra.master.backups.parts.custody import Custody
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.stored_file import read_back, store_file
 from orchestra.master.backups.worker import run_job
+from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.persistence.backup_archive import DataArchiveWriter
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.integration.backups.restic_clusters import SERIES, Backups
@@ -78,12 +80,14 @@ async def test_a_master_without_keys_stores_nothing_until_it_has_the_password(fo
     plain = job.file.read_bytes()
     folder.location.mkdir()
     place = LocalFolder(folder.location)
+    custody = Custody(job, Ledger(image_key=bytes(32)), place, Traffic())
+    await custody.claim()
     backups.password_file.write_text("")
     with pytest.raises(OrchestraError, match="needs the backups' password"):
-        await store_file(place, job)
+        await store_file(place, job, custody)
     assert not await place.sizes()
     backups.password_file.write_text("now")
-    await store_file(place, job)
+    await store_file(place, job, custody)
     assert files_with(folder.location, b"exited with code 1")
     assert not files_with(folder.location, b"swordfish")
     await read_back(place, job.backup.name, job)

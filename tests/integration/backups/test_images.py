@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from orchestra.client import Credentials
-from orchestra.master.backups.images.layout import images_folder
 from orchestra.master.backups.job import BackupJob, ResticJob
+from orchestra.master.backups.parts.image_layout import images_folder
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.worker import run_job
 from orchestra.objects.volumes.backups import destination_files

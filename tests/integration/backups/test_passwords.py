@@ -22,14 +22,17 @@ from tests.needs import needs
 
 
 class FailingFolder(LocalFolder):
-    """Lets one change through, and fails from the next on."""
+    """Lets some changes through, and fails from the next on. It corrupts the uploads of some names."""
 
-    changes_left = 1
+    def __init__(self, path, changes, corrupts=lambda name: False):
+        super().__init__(path)
+        self._changes_left = changes
+        self._corrupts = corrupts
 
     def _count(self):
-        if not self.changes_left:
+        if not self._changes_left:
             raise OrchestraError("the bucket is gone")
-        self.changes_left -= 1
+        self._changes_left -= 1
 
     async def write(self, name, content):
         self._count()
@@ -37,6 +40,9 @@ class FailingFolder(LocalFolder):
 
     async def put(self, name, source):
         self._count()
+        if self._corrupts(name):
+            content = source.read_bytes()
+            return await super().write(name, content[:100] + bytes(16) + content[116:])
         return await super().put(name, source)
 
     async def delete(self, name):
@@ -70,8 +76,8 @@ async def test_after_any_interruption_one_password_restores_each_backup(tmp_path
         encryption.encrypt_in_place(file, "old", (), [("restic/a", b"public", "a problem")])
     size = foreign.stat().st_size
 
-    for attempts in range(1, 8):  # noqa: B007
-        stored = StoredPasswords(FailingFolder(folder), ("new", "old"), (), tmp_path / "scratch")
+    for attempts in range(1, 8):
+        stored = StoredPasswords(FailingFolder(folder, attempts), ("new", "old"), (), tmp_path / "scratch")
         try:
             failure = await stored.change([SERIES], lambda _: None)
         except OrchestraError as error:
@@ -80,12 +86,38 @@ async def test_after_any_interruption_one_password_restores_each_backup(tmp_path
         assert all({file, *repositories} <= old or {file, *repositories} <= new for file in files)
         if not failure:
             break
-    assert (attempts, old, new) == (6, {foreign}, files | repositories)
+    assert (attempts, old, new) == (5, {foreign}, files | repositories)
     for file in files:
         # The ledger knows a file by its size.
         assert file.stat().st_size == size
         encryption.decrypt(file, encryption.file_key(file, "new"), tmp_path / "plain")
         assert (tmp_path / "plain").read_bytes() == content
+
+
+@pytest.mark.parametrize("is_spare_corrupted", [False, True])
+async def test_corrupt_uploads_lose_no_backup(is_spare_corrupted, tmp_path):
+    (folder := tmp_path / "backups").mkdir()
+    backup = Backup(1, SERIES)
+    (folder / backup.name).write_bytes(content := os.urandom(1000))
+    encryption.encrypt_in_place(folder / backup.name, "old", (), [])
+
+    async def change(destination):
+        stored = StoredPasswords(destination, ("new", "old"), (), tmp_path / "scratch")
+        return await stored.change([SERIES], lambda _: None)
+
+    def assert_opens(name, password):
+        encryption.decrypt(folder / name, encryption.file_key(folder / name, password), tmp_path / "plain")
+        assert (tmp_path / "plain").read_bytes() == content
+
+    # The first attempt is also cut short, after a corrupt upload.
+    for changes in (2, 9):
+        failure = await change(
+            FailingFolder(folder, changes, lambda name: is_spare_corrupted or name == backup.name)
+        )
+        assert_opens(*((backup.name, "old") if is_spare_corrupted else (backup.spare_name, "new")))
+    assert ("was damaged" if is_spare_corrupted else f"{backup.spare_name} is intact") in failure
+    assert (await change(LocalFolder(folder)), os.listdir(folder)) == ("", [backup.name])
+    assert_opens(backup.name, "new")
 
 
 @needs("restic")

@@ -1,11 +1,13 @@
 """The fuzz target for a node's requests to its restic repository, for references to it, key files and --at."""
 
+import zlib
 from contextlib import suppress
 
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.base.restic.keys import Password
 from orchestra.cli.verbs.stored_backups import parse_moment
-from orchestra.master.backups.images.layout import SavedImages, decode_saved_images
+from orchestra.master.backups.parts.image_layout import SavedImages, decode_saved_images
+from orchestra.master.backups.parts.store_layout import decode_thin_file
 from orchestra.master.backups.restic.layout import SnapshotReference, decode_reference, encode_reference
 from orchestra.master.backups.restic.repository import take_request
 from orchestra.master.backups.stored_file import decode_summary
@@ -22,6 +24,7 @@ SEEDS = [
     b"2026-03-01",
     SavedImages("a" * 12, bytes(32), {"sha256:" + "0" * 64: 7}).encode(),
     b"1h30m",
+    b'{"parts": "aaaaaaaaaaaa 000000000000000000000000", "key": "00", "gaps": [[1, 2]]}\nrest',
     b'{"images": [1, 1, 9], "volumes": [0, 1, 0], "problems": ["a"], "store": {"revision": 1, "keys": 1, '
     b'"bytes": 1, "index": 1, "term": 1, "hash": "a", "cluster_id": "b", "member_id": "c"}}',
 ]
@@ -40,6 +43,10 @@ def restic_messages(data):
         images = decode_saved_images(data)
         assert "/" not in images.folder
         assert decode_saved_images(images.encode()) == images
+    with suppress(OrchestraError):
+        thin = decode_thin_file(zlib.compress(data))
+        assert "/" not in thin.parts.encode()
+        assert decode_thin_file(thin.encode()) == thin
     assert Password("a").open([data]) is None
     with suppress(UsageError):
         parse_moment(data.decode(errors="replace"), now=2e9)

@@ -2,11 +2,12 @@
 
 Each repository first gets a key file for the new password. Then the backups' files are rewritten, and last
 the old key files are deleted. So at any moment, one of the two passwords restores a whole backup.
+An upload may be corrupted, so a file is overwritten only while a verified *spare* copy is stored beside it.
 
 Only what the password encrypts changes. The keys that encrypt the data stay the same.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from typing import Final
@@ -96,6 +97,7 @@ class StoredPasswords:
                 else:
                     problems.append(f"neither password opens {path}, which has to be moved away")
         try:
+            await self._use_spares(chosen)
             for backup in plan.backups_among(await self._destination.sizes()):
                 if backup.series in chosen:
                     on_step(f"changing the password of {backup.name}")
@@ -138,6 +140,34 @@ class StoredPasswords:
     def _has_old_password(self, key_file: bytes) -> bool:
         return any(old.open([key_file]) for old in self._old)
 
+    async def _use_spares(self, series: Container[str]) -> None:
+        """Finishes the rewrites that have failed or were interrupted."""
+        sizes = await self._destination.sizes()
+        for backup in plan.backups_among(sizes):
+            if backup.series not in series or backup.spare_name not in sizes:
+                continue
+            if await self._download(backup.name, backup.size):
+                await self._destination.delete(backup.spare_name)
+            elif await self._download(backup.spare_name, sizes[backup.spare_name]):
+                await self._overwrite(backup)
+            else:
+                raise OrchestraError(f"{backup.name} and its spare are damaged, and have to be moved away")
+
+    async def _download(self, name: str, size: int) -> bool:
+        """Fetches a file as the scratch file. Returns whether it is intact."""
+        check_room(self._scratch, size)
+        await self._destination.get(name, self._scratch)
+        try:
+            await in_thread(encryption.check_without_key, self._scratch)
+        except (Damaged, DataArchiveDamaged):
+            return False
+        return True
+
+    async def _overwrite(self, backup: plan.Backup) -> None:
+        if not await self._upload(backup.name):
+            raise OrchestraError(f"each upload damages {backup.name}, but {backup.spare_name} is intact")
+        await self._destination.delete(backup.spare_name)
+
     async def _rewrite(self, backup: plan.Backup) -> bool:
         """Gives a backup's file the new password. Returns False for a damaged one, which stays as it is."""
         file = self._scratch
@@ -146,14 +176,16 @@ class StoredPasswords:
                 key = self._key_to_rewrite(file)
             if key is None:
                 return True
-            check_room(file, backup.size)
-            await self._destination.get(backup.name, file)
-            await in_thread(encryption.check_without_key, file)
+            if not await self._download(backup.name, backup.size):
+                return False
             await in_thread(encryption.replace_password, file, key, self._texts[0])
         except (Damaged, DataArchiveDamaged):
             return False
         else:
-            await self._replace(backup.name, file)
+            if not await self._upload(backup.spare_name):
+                await self._destination.delete(backup.spare_name)
+                raise OrchestraError(f"a copy of {backup.name} was damaged when it was read back")
+            await self._overwrite(backup)
             return True
         finally:
             file.unlink(missing_ok=True)
@@ -165,12 +197,12 @@ class StoredPasswords:
         keys = (encryption.file_key(file, old, self._secret_keys) for old in self._texts[1:])
         return next(filter(None, keys), None)
 
-    async def _replace(self, name: str, file: Path) -> None:
-        """The upload overwrites a good backup, so a faulty one is repeated while the local copy exists."""
+    async def _upload(self, name: str) -> bool:
+        """Stores the scratch file. Returns whether it has arrived intact."""
         for _ in range(_UPLOAD_ATTEMPTS):
-            if await self._destination.put(name, file) or await self._is_stored(name, file):
-                return
-        raise OrchestraError(f"{name} was damaged when it was read back")
+            if await self._destination.put(name, self._scratch) or await self._is_stored(name, self._scratch):
+                return True
+        return False
 
     async def _is_stored(self, name: str, file: Path) -> bool:
         size = file.stat().st_size

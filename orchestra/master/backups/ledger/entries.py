@@ -27,6 +27,8 @@ _REPLACED_SHARE: Final = 0.5
 # The allowance for file names and headers, which count in the size of a full copy but not in restic's.
 _METADATA_BYTES: Final = 4096
 _TEXT_CHARS_MAX: Final = 400
+# `Ledger.failure` begins with this while the destination is empty. The ledger keeps them for their return.
+ALL_ARE_GONE: Final = "the destination has none of the earlier backups"
 
 
 def saved_as(source: Source) -> SavedVolume:

@@ -40,6 +40,9 @@ def source_reports(
             row.reason = why
         elif activity is not None and activity.source == entries.name_of(data.saved):
             row.state = "Saving"
+        elif ledger.failure.startswith(entries.ALL_ARE_GONE):
+            row.state = "Failed"
+            row.reason = entries.ALL_ARE_GONE
         elif afresh.get(entries.name_of(data.saved)):
             row.state = "Emptied"
             row.reason = "it began empty, and an earlier series has its data"
@@ -74,6 +77,8 @@ def _row(ledger: Ledger, source: Source, full_name: str, about: DataSource | Sou
         description=about.description,
         node=about.node,
     )
+    if ledger.failure.startswith(entries.ALL_ARE_GONE):
+        return row
     if good := entries.last_good(source):
         row.good_name = Backup(good.taken, ledger.series).name
         row.good_time = good.taken

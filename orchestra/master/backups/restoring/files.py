@@ -14,6 +14,7 @@ from orchestra.base.restic.keys import Password
 from orchestra.master.backups import encryption
 from orchestra.master.backups.destinations import open_destination
 from orchestra.master.backups.outline import StoredContent, fetch_outline, is_bulk
+from orchestra.master.backups.parts import store_layout, store_transfer
 from orchestra.master.backups.restic import layout
 from orchestra.master.backups.settings import Location
 from orchestra.objects.volumes.backups import SavedVolume
@@ -50,11 +51,14 @@ class LocalBackup(NamedTuple):
     is_named_file: bool
     # Set by `decrypted`, if the file in `location` is encrypted.
     segments: encryption.Segments | None = None
+    # Set by `decrypted`, if `file` was put together from a thin file and its parts.
+    is_joined: bool = False
 
     @property
     def content(self) -> StoredContent:
         """What `file` is the outline of."""
-        return StoredContent(self.file.name, self.file.stat().st_size, self.segments)
+        folder = self.file.parent if self.is_joined else None
+        return StoredContent(self.file.name, self.file.stat().st_size, self.segments, folder)
 
     async def item_chunks(self, item: str) -> AsyncGenerator[bytes, None]:
         """Yields any item of a decrypted backup from `location`. Raises: OrchestraError."""
@@ -169,11 +173,14 @@ async def decrypted(backup: LocalBackup) -> AsyncIterator[LocalBackup]:
         async with open_destination(backup.location) as destination:
             try:
                 await fetch_outline(destination, content, file, with_store=True)
+                if thin := store_layout.read_thin_file(file):
+                    with tempfile.TemporaryDirectory(dir=folder) as spool:
+                        await store_transfer.make_whole(destination, thin, Path(spool), file)
             except OSError as error:
                 advice = ": set $TMPDIR to another folder" if error.errno == errno.ENOSPC else ""
                 why = f"{error.strerror or error}{advice}"
                 raise OrchestraError(f"{backup.address}: cannot be copied to {folder} ({why})") from error
-        yield backup._replace(file=file, segments=content.segments)
+        yield backup._replace(file=file, segments=None if thin else content.segments, is_joined=bool(thin))
 
 
 async def _plain_content(backup: LocalBackup) -> StoredContent:

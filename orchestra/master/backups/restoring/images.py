@@ -10,7 +10,7 @@ from orchestra.images.registry.backups import image_records_in
 from orchestra.images.registry.disk import FOLDER, RegistryDisk
 from orchestra.images.registry.errors import RegistryApiError
 from orchestra.master.backups.destinations import BackupDestination, open_destination
-from orchestra.master.backups.images.layout import PART_BYTES, saved_images_in
+from orchestra.master.backups.parts.image_layout import PART_BYTES, saved_images_in
 from orchestra.master.backups.restoring.files import LocalBackup
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.store.image_records import BACKUP_ITEM_PREFIX

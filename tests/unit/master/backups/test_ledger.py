@@ -5,9 +5,9 @@ from pathlib import PurePath
 
 import pytest
 
-from orchestra.master.backups.images.saving import due_for_check
 from orchestra.master.backups.ledger import entries, mounts, retention, turns
 from orchestra.master.backups.ledger.problems import find_problems
+from orchestra.master.backups.parts.custody import due_for_check
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
 from orchestra.master.backups.restic.scrubbing import next_share

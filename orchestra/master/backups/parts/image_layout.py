@@ -24,7 +24,7 @@ from orchestra.store.persistence.backup_archive import DataArchive
 IDS_ITEM: Final = "image-ids"
 SAVED_ITEM: Final = "saved-images"
 PART_BYTES: Final = 4 << 20
-_PART_NAME: Final = re.compile(r"([0-9a-f]{24})-[0-9]+")
+_PART_NAME: Final = re.compile(r"([0-9a-f]{24})(-[0-9]+)?")
 
 
 def images_folder(series: str) -> str:
@@ -32,7 +32,7 @@ def images_folder(series: str) -> str:
 
 
 def id_of_part(name: str) -> str:
-    """Returns "" for a file that is no part."""
+    """Returns "" for a file that is no part of an image or of the store."""
     match = _PART_NAME.fullmatch(name)
     return match[1] if match else ""
 
