@@ -1,5 +1,6 @@
 """Reads and writes the encrypted files of a restic repository. Everything raises OrchestraError."""
 
+import contextlib
 import functools
 import itertools
 import json
@@ -64,6 +65,15 @@ def _list(send: Send, folder: str) -> list[str]:
     return [each["name"] for each in json.loads(_request(send, "GET", f"/{folder}/"))]
 
 
+@contextlib.contextmanager
+def _parsing(what: str) -> Iterator[None]:
+    """A file's MAC proves only that somebody with the key has written it, such as a faulty node."""
+    try:
+        yield
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError, struct.error, zstd.ZstdError):
+        raise OrchestraError(f"{what} of the restic repository is malformed") from None
+
+
 class Packs:
     """The blobs of one repository. `cache` is restic's cache folder, which saves downloads.
 
@@ -76,35 +86,40 @@ class Packs:
         self._key = key
         self._reads_chunks = reads_chunks
         self._places: dict[bytes, bytes] = {}
-        config = json.loads(self.decode(self._request("GET", "/config")))
-        if config["version"] not in (1, 2):
-            raise OrchestraError(f"the restic repository has the unknown format {config['version']}")
-        self._compresses = config["version"] == 2
-        self._cache = cache and cache / config["id"]
+        stored_config = self._request("GET", "/config")
+        with _parsing("the file config"):
+            config = json.loads(self.decode(stored_config))
+            if config["version"] not in (1, 2):
+                raise OrchestraError(f"the restic repository has the unknown format {config['version']}")
+            self._compresses = config["version"] == 2
+            self._cache = cache and cache / config["id"]
         self._read_pack = functools.lru_cache(4)(functools.partial(self.read_file, "data"))
         # The pack and the place of each directory, by its ID.
         self._trees: dict[str, tuple[str, _Blob]] = {}
         # The plain size of each chunk, by its ID. The small ones of the index are left out, to save memory.
         self.chunk_sizes: dict[str, int] = {}
         for name in self.names_in("index"):
-            self._load_index(name)
+            index = self.read_json("index", name)
+            with _parsing(f"the file index/{name[:8]}"):
+                self._load_index(index)
         # The pack that is being filled, and the packs that are in no index file yet.
         self._pack = bytearray()
         self._blobs: list[_Blob] = []
         self._unindexed: dict[str, list[_Blob]] = {}
 
-    def _load_index(self, name: str) -> None:
-        for pack in self.read_json("index", name)["packs"] or ():
+    def _load_index(self, index: Any) -> None:
+        for pack in index["packs"] or ():
+            pack_id = bytes.fromhex(pack["id"])
             for blob in pack["blobs"]:
                 size = blob.get("uncompressed_length") or blob["length"] - OVERHEAD_BYTES
+                place = _PLACE.pack(pack_id, blob["offset"], blob["length"], _is_compressed(blob))
                 if blob["type"] == "tree":
                     self._trees[blob["id"]] = pack["id"], blob
                     continue
                 if size >= CHUNK_BYTES_MIN:
                     self.chunk_sizes[blob["id"]] = size
                 if self._reads_chunks:
-                    place = bytes.fromhex(pack["id"]), blob["offset"], blob["length"], _is_compressed(blob)
-                    self._places[bytes.fromhex(blob["id"])] = _PLACE.pack(*place)
+                    self._places[bytes.fromhex(blob["id"])] = place
 
     def read_file(self, folder: str, name: str) -> bytes:
         cached = self._cache and self._cache / folder / name[:2] / name
@@ -127,7 +142,8 @@ class Packs:
         content = self.read_file(folder, name)
         if file_name(content) != name:
             raise OrchestraError(f"the file {folder}/{name[:8]} of the restic repository is damaged")
-        return json.loads(self.decode(content))
+        with _parsing(f"the file {folder}/{name[:8]}"):
+            return json.loads(self.decode(content))
 
     def write_json(self, folder: str, value: object) -> None:
         self._write_file(folder, self._key.encrypt(json.dumps(value).encode()))
@@ -153,7 +169,8 @@ class Packs:
     def _open_blob(self, blob_id: str, sealed: bytes, *, is_compressed: bool) -> bytes:
         plain = self._key.decrypt(sealed)
         if is_compressed:
-            plain = zstd.decompress(plain)
+            with _parsing(f"the blob {blob_id[:8]}"):
+                plain = zstd.decompress(plain)
         if file_name(plain) != blob_id:
             raise OrchestraError(f"the blob {blob_id[:8]} of the restic repository is damaged")
         return plain

@@ -81,8 +81,10 @@ class MergedFlags(NamedTuple):
             text = json.dumps(
                 f"{value:.9f}".rstrip("0").rstrip(".") + "s" if flag.type == "duration" else value
             )
-            is_secret = flag.name in _CLASSIFIED_FLAGS or re.search(r"://.*[@?]", text)
-            lines.append(f"# {flag.name}: may have had a secret\n" if is_secret else f"{flag.name}: {text}\n")
+            if _may_have_secret(flag, value):
+                lines.append(f"# {flag.name}: {json.dumps(_shown(flag, value))} (it may have had a secret)\n")
+            else:
+                lines.append(f"{flag.name}: {text}\n")
         return "".join(lines)
 
     def with_values_from(self, names: Iterable[str], other: "MergedFlags") -> "MergedFlags":
@@ -102,6 +104,14 @@ class MergedFlags(NamedTuple):
                 for word in filter(None, _as_list(self.value(name))):
                     message = re.sub(rf"(?<![\w-]){re.escape(word)}(?![\w-])", "…", message)
             raise _error(", ".join(origins), message) from None
+
+
+def _may_have_secret(flag: Flag, value: object) -> bool:
+    """Whether `_shown` hides a part of the value."""
+    texts = map(str, value if isinstance(value, list) else [value])
+    # A URL's final slash is dropped, but hides nothing.
+    has_hidden_part = any(_without_secrets(each) not in (each, each[:-1]) for each in texts)
+    return has_hidden_part or (flag.name in _CLASSIFIED_FLAGS and bool(value))
 
 
 def _shown(flag: Flag, value: object) -> str:

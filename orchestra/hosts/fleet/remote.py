@@ -281,7 +281,7 @@ class RemoteHost:
         release, fallback = (basename(text.strip()) for text in texts[:2])
         self._texts = {role: text for role, text in zip(ROLES, texts[3:], strict=False) if text}
         records = zip(ROLES, texts[3 + len(ROLES) :], strict=False)
-        self._records = {role: edits.SettingsRecord(**json.loads(text)) for role, text in records if text}
+        self._records = {role: parse_record(role, text) for role, text in records if text}
         settings = {role: _parse_settings(role, text) for role, text in self._texts.items()}
         detected_address, _, mesh_address = texts[2].strip().partition(",")
         self.installed = Installation(release, fallback, settings, detected_address, mesh_address)
@@ -379,6 +379,20 @@ class RemoteHost:
             return "it has not rebooted" if self.facts.boot_id == before else ""
 
         await poll_until_ok(why_not, self.timeout_seconds)
+
+
+def parse_record(role: str, text: str) -> edits.SettingsRecord:
+    """Parses the content of one of RECORD_FILES. Raises: OrchestraError."""
+    with contextlib.suppress(ValueError, TypeError, RecursionError):
+        record = edits.SettingsRecord(**json.loads(text))
+        flags = record.copied_edits
+        is_list_of_flags = isinstance(flags, list | tuple) and all(isinstance(each, str) for each in flags)
+        if isinstance(record.generated, dict) and is_list_of_flags:
+            return record
+    raise OrchestraError(
+        f"{RECORD_FILES[role]}: is damaged: delete it. It only tells which lines of {settings_path(role)} "
+        "are your own edits, and the next command works that out again"
+    )
 
 
 def _parse_settings(role: str, text: str) -> Settings:

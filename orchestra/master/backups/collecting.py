@@ -57,6 +57,7 @@ class Collector:
         self._store_bytes = snapshot_length(SystemDisk(), job.file) or job.file.stat().st_size
         self._earlier_file = job.file.with_name("earlier")
         self._deadline = time.monotonic() + turns.JOB_SECONDS
+        self._failed: list[Source] = []
 
     async def collect(self) -> bool:
         """Returns False for a retry that has saved nothing. Raises: OrchestraError, OSError."""
@@ -127,6 +128,9 @@ class Collector:
         if source.is_unfinished and not job.retried:
             return False
         began = time.monotonic()
+        if why := turns.foreseen_failure(source, self._failed):
+            entries.note_failure(source, why, int(time.time()))
+            return False
         if began >= self._deadline:
             entries.note_failure(source, "the other data has used up the backup's time", int(time.time()))
             return False
@@ -153,6 +157,7 @@ class Collector:
             raise
         except (OrchestraError, OSError) as error:
             entries.note_failure(source, str(error) or "no answer in time", int(time.time()))
+            self._failed.append(source)
             if limit.expired():
                 source.timeouts += 1
                 source.is_unfinished = self._uploaded > uploaded + _PROGRESS_BYTES

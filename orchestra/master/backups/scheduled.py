@@ -394,7 +394,7 @@ class ScheduledBackups:
         if (last := self._progress) is not None:
             name = "orchestra_backup_last_success_timestamp_seconds"
             metrics.gauge(name, "Unix time of the last successful backup, or 0.", last.taken)
-            metrics.gauge("orchestra_backup_size_bytes", "The size of the last successful backup.", last.size)
+            metrics.gauge("orchestra_backup_size_bytes", "The size of the last backup's file.", last.size)
 
 
 def _report(recorder: Recorder, type_: EventType, reason: str, message: str) -> None:

@@ -900,6 +900,11 @@ sections:
       by: the leader
       means: Present once the node has created the volume's folder. The value is the volume's size, such as `1Gi`.
       see: how-to/volumes.md
+    orchestra.dev/access:
+      where: PersistentVolume
+      by: the leader
+      means: "`read` while pods have only ever read a volume that Orchestra has not provisioned, and then `written`."
+      see: reference/backups.md#nfs-and-csi-volumes
     orchestra.dev/restored-from:
       where: PersistentVolume
       by: a restore

@@ -78,6 +78,10 @@ MOUNT_POD: Final = "orchestra.dev/backup-mount"
 PROVISIONED_BY: Final = "pv.kubernetes.io/provisioned-by"
 # The volume in a backup whose data this one has received.
 RESTORED_FROM: Final = "orchestra.dev/restored-from"
+# For a volume that Orchestra has not provisioned: ONLY_READ, until a pod may write to it, and then WRITTEN.
+ACCESS: Final = "orchestra.dev/access"
+ONLY_READ: Final = "read"
+WRITTEN: Final = "written"
 # Marks that the volume's node has reported creating the home folder. The value is the size, such as "1Gi".
 # Pods wait for this annotation. Once it is set, an agent does not replace a missing folder with an empty one.
 PROVIDED: Final = "orchestra.dev/provided"

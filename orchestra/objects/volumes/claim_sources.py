@@ -42,6 +42,23 @@ def writes_to(pod: core.Pod, volume: core.Volume) -> bool:
     return bool(host_paths.writable_targets(pod.spec, volume.name))
 
 
+def access_of(volume: storage.PersistentVolume, pods: Iterable[core.Pod]) -> str:
+    """Returns the annotation ACCESS for a volume that is not provisioned, or "". `pods` name its claim."""
+    access = volume.metadata.annotations.get(volumes.ACCESS, "")
+    if access == volumes.WRITTEN:
+        return access
+    writes = [
+        writes_to(pod, each)
+        for pod in pods
+        if volumes.MOUNT_POD not in pod.metadata.labels
+        for each in pod.spec.volumes
+        if volumes.claim_name(pod, each) == volume.spec.claimRef.name
+    ]
+    if not writes:
+        return access
+    return volumes.WRITTEN if any(writes) else volumes.ONLY_READ
+
+
 def volume_sources(
     all_volumes: Sequence[storage.PersistentVolume],
     claims: Sequence[storage.PersistentVolumeClaim],
@@ -89,7 +106,8 @@ class _VolumeData:
         self._claim = claim
         self._settings = backups.volume_settings(volume, claim)
         writers = [user for user, each in mounts if writes_to(user.pod, each)]
-        self._is_only_read = bool(mounts) and not writers
+        was_only_read = volume.metadata.annotations.get(volumes.ACCESS) == volumes.ONLY_READ
+        self._is_only_read = not writers and (bool(mounts) or was_only_read)
         self._users = writers or [user for user, _ in mounts]
         self._applications = [backup_choices.applications_of(each.pod) for each in self._users]
         if owners and not self._users:

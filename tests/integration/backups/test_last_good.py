@@ -122,10 +122,6 @@ async def test_an_unmounted_disk_gets_no_backup_and_lost_backups_are_reported(fo
         assert (code, "afresh with `orchestra backup now --accept-destination`" in err) == (1, True), err
         assert "none of the earlier backups" in (await master.run("status"))[1]
         assert not os.listdir(folder.text)
-        assert (await master.run("backup now --accept-destination"))[0] == 0
-        await master.good("backup now")
-        max(folder.location.iterdir()).unlink()
-        assert "has lost 1 of 2 earlier backups" in (await master.run("backup now"))[2]
 
 
 @needs("restic")

@@ -174,6 +174,12 @@ async def test_an_emptied_destination_gets_nothing_until_it_is_accepted(site, wh
     assert [each.taken for each in site.ledger.backups] == [outcome.backup.taken]
     assert find_problems(site.ledger, None, parse_schedule("@daily"), outcome.backup.taken) == []
 
+    # While some backups are left, it is the right place.
+    newest = (await site.take(where, 3)).backup
+    async with open_destination(where.location) as place:
+        await place.delete(newest.name)
+    assert (await site.take(where, 4)).ledger.destination.loss == "has lost 1 of 2 earlier backups"
+
 
 async def test_a_folder_that_is_swapped_during_a_backup_gets_nothing(site, folder, tmp_path):
     def swap(activity):

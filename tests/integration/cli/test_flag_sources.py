@@ -50,9 +50,10 @@ def test_the_flags_that_backups_save_mean_the_same_as_a_file_and_have_no_secret(
         f"--token={SECRET}",
         f"--node-provider=cloud {SECRET}",
         f"--s3-endpoint=https://a:{SECRET}@b",
+        f"--acme-directory=https://ca.example/acme/{SECRET}/directory",
     )
     text = sources("master", None, *line, *private).read().portable(master_flags.FLAGS)
-    assert SECRET not in text
+    assert (SECRET in text, '# acme-directory: "https://ca.example/' in text) == (False, True)
     assert vars(sources("master", text).read().options) | {"config": ""} == vars(
         sources("master", None, *line).read().options
     )

@@ -191,6 +191,7 @@ class BinderReconciler:
             is_referenced=any(
                 not is_finished(pod) and not volumes.is_foreign_ephemeral_claim(claim, pod) for pod in pods
             ),
+            access=_access_of(named, pods),
             now_ns=self._clock.wall_ns(),
         )
         return plan_claim(claim, observed)
@@ -232,6 +233,14 @@ class BinderReconciler:
             return await self._objects.get(kind, namespace, name)
         except NotFound:
             return None
+
+
+def _access_of(volume: storage.PersistentVolume | None, pods: Iterable[core.Pod]) -> str:
+    if volume is None or volumes.is_provisioned(volume):
+        return ""
+    from orchestra.objects.volumes.claim_sources import access_of
+
+    return access_of(volume, pods)
 
 
 def _may_mount_volumes(pod: core.Pod) -> bool:

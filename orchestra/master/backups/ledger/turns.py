@@ -5,8 +5,10 @@ longer is continued by retries of its own. restic builds on what it has uploaded
 so those turns are as long as the schedule allows.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
+from orchestra.base.restic.locating import NO_RESTIC
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Ledger, Source
 
@@ -62,3 +64,14 @@ def turn_seconds(source: Source, *, can_resume: bool, until_next_round: int | No
     if not can_resume:
         return _TURN_SECONDS_MAX
     return _HOUR if source.timeouts else min(max(_HOUR, 2 * source.seconds), _TURN_SECONDS_MAX)
+
+
+def foreseen_failure(source: Source, failed: Iterable[Source]) -> str:
+    """Returns why a source gets no turn after these failures of the same job, or "".
+
+    A node's attempt to download restic may take many minutes. A dump uses the master's restic.
+    """
+    if not source.node or source.type == "dump":
+        return ""
+    errors = (each.error for each in failed if each.node == source.node and each.type != "dump")
+    return next((each for each in errors if NO_RESTIC in each), "")

@@ -2,7 +2,9 @@
 
 import pytest
 
+from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet import edits
+from orchestra.hosts.fleet.remote import parse_record
 from orchestra.hosts.services.environment import changed_in_session
 
 REFUSED = "refused"
@@ -86,3 +88,12 @@ def test_comments_and_spellings_survive_a_change_of_other_flags():
 def test_a_variable_of_the_ssh_session_is_taken_only_when_it_changes(stored, former, is_taken):
     stored, former = ({"HTTP_PROXY": value} if value else {} for value in (stored, former))
     assert bool(changed_in_session(stored, former, {"HTTP_PROXY": "a"})) == is_taken
+
+
+@pytest.mark.parametrize(
+    "text", ['{"generated": {', "[]", '{"x": 1}', '{"generated": 1}', '{"copied_edits": [[]]}']
+)
+def test_a_damaged_record_is_named_with_its_remedy(text):
+    assert parse_record("agent", '{"generated": {"a": 1}, "copied_edits": ["a"]}').generated == {"a": 1}
+    with pytest.raises(OrchestraError, match="agent-settings: is damaged: delete it"):
+        parse_record("agent", text)

@@ -1,17 +1,23 @@
 """The owner's choices of what backups save, and the data that an upgrade newly covers."""
 
+import asyncio
 from collections import defaultdict
 
 import pytest
 
 from orchestra.base.errors import BadRequest
 from orchestra.master.backups.coverage import choosing
-from orchestra.objects.kinds import kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME as PV
+from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM as PVC
+from orchestra.objects.kinds import POD, kind_of
 from orchestra.objects.volumes import backup_choices, backups
 from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb import apps, core, storage
 from orchestra.pb.ledger_v1_pb2 import ChooseRequest
+from tests.conformance.claims import claim, user, volume
+from tests.conformance.place import message
 from tests.unit.compose.conversion.converting import run
+from tests.unit.control.rig import scheduled_world
 
 SHOP = f"""
 services:
@@ -200,3 +206,25 @@ def test_a_damaged_annotation_leaves_nothing_out(text):
     cluster = Cluster()
     cluster.namespace.metadata.annotations[backup_choices.CHOICES] = text
     assert "./data" in cluster.saved
+
+
+async def test_a_claim_that_pods_only_ever_read_stays_left_out_without_them():
+    async def left_out_after(name, *, is_read_only):
+        pod = message(user(name, "true", "films"))
+        pod.metadata.namespace = "default"
+        pod.spec.volumes[0].volumeSource.persistentVolumeClaim.readOnly = is_read_only
+        await world.objects.create(pod)
+        await asyncio.sleep(5)
+        await world.objects.delete(POD, "default", name)
+        await asyncio.sleep(5)
+        objects = {kind.resource: world.informers.of(kind).list() for kind in (PV, PVC, POD)}
+        (source,) = data_sources(objects)
+        assert not objects[POD.resource]
+        return source.left_out
+
+    async with scheduled_world() as world:
+        export = volume("nas", storageClassName="nas", nfs={"server": "nas", "path": "/films"})
+        await world.create(export, claim("films", storageClassName="nas"))
+        assert await left_out_after("player", is_read_only=True) == "its pods only read it"
+        assert await left_out_after("importer", is_read_only=False) == ""
+        assert await left_out_after("player", is_read_only=True) == ""

@@ -1,20 +1,20 @@
 """Retention, retries and problems, over simulated nights."""
 
 import random
-from pathlib import PurePath
+from pathlib import Path, PurePath
 
 import pytest
 
-from orchestra.master.backups.ledger import entries, mounts, retention, turns
+from orchestra.master.backups.ledger import entries, listing, mounts, retention, turns
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.parts.custody import due_for_check
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
 from orchestra.master.backups.restic.scrubbing import next_share
-from orchestra.master.backups.settings import KEEP, KEEP_PERIODS, Periods
+from orchestra.master.backups.settings import KEEP, KEEP_PERIODS, BackupSettings, Periods
 from orchestra.master.backups.survey import adopt, enter_backup, forget_future
 from orchestra.objects.schedules import parse_schedule
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import DataSource, SavedVolume
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
 from orchestra.pb.ledger_v1_pb2 import Activity, Copy, Destination, Ledger, Source, StoredBackup
@@ -331,3 +331,22 @@ def test_a_folder_falls_through_to_the_root_disk(master, file_system, is_lost):
     now = Destination(location="/mnt/nas/b", master="m1", mount_point="/", file_system="ext4")
     assert (mounts.has_lost_mount(before, now), mounts.has_lost_mount(now, before)) == (is_lost, False)
     assert (mounts.looks_unmounted(now), mounts.looks_unmounted(before)) == (True, False)
+
+
+def test_a_node_tries_to_download_restic_once_in_a_job():
+    error = "it has no restic 0.18, and cannot download it (no route)"
+    failed = [Source(node="n1", error=error), Source(node="n2", error="its disk is full")]
+    later = [Source(node="n1"), Source(node="n1", type="dump"), Source(node="n2"), Source()]
+    assert [turns.foreseen_failure(each, failed) for each in later] == [error, "", "", ""]
+
+
+def test_no_source_counts_as_saved_while_the_destination_is_empty():
+    saved = SavedVolume("shop", "data", "pv")
+    ledger = Ledger(series="a" * 12)
+    enter_backup(ledger, StoredBackup(taken=DAY, round=DAY), {saved: VolumeInBackup(1, "")})
+    inventory = [DataSource(saved, "volume", "a volume", "n1", "", None, "", frozenset(), "running", False)]
+    settings = BackupSettings(parse_schedule("@daily"), Path("/mnt/backups"), KEEP, volumes=True)
+    for failure, expected in (("", ("Saved", DAY)), (f"{entries.ALL_ARE_GONE}: /mnt/backups", ("Failed", 0))):
+        ledger.failure = failure
+        (row,) = listing.source_reports(inventory, ledger, settings, None, DAY, {})
+        assert (row.state, row.good_time) == expected

@@ -4,8 +4,11 @@ import json
 
 import pytest
 
+from orchestra.base.errors import OrchestraError
 from orchestra.base.restic.config import is_irreducible
-from orchestra.base.restic.keys import Key, Password, temporary_key
+from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
+from orchestra.base.restic.packs import Packs
+from orchestra.pb.restic_v1_pb2 import RestResponse
 
 
 def test_a_later_job_gives_a_new_repository_the_salt_that_it_has_derived_already():
@@ -48,3 +51,25 @@ def test_a_key_file_with_impossible_parameters_opens_nothing(change):
 def test_the_number_of_irreducible_polynomials_is_gauss_s():
     counts = [sum(map(is_irreducible, range(1 << degree, 2 << degree))) for degree in range(11)]
     assert counts == [0, 2, 1, 2, 3, 6, 9, 18, 30, 56, 99]
+
+
+@pytest.mark.parametrize(
+    "index",
+    [
+        b"{",
+        b"[]",
+        b"\2junk",
+        b'{"packs": [{}]}',
+        b'{"packs": [{"id": "00", "blobs": [{"length": -1, "offset": 0}]}]}',
+    ],
+)
+def test_a_malformed_index_with_the_right_key_is_named(index):
+    key = Key.random()
+    name = file_name(stored := key.encrypt(index))
+    files = {
+        "/config": key.encrypt(b'{"version": 2, "id": "a"}'),
+        "/index/": json.dumps([{"name": name}]).encode(),
+        f"/index/{name}": stored,
+    }
+    with pytest.raises(OrchestraError, match=f"index/{name[:8]} of the restic repository is malformed"):
+        Packs(lambda request: RestResponse(status=200, body=files[request.path]), key, None)

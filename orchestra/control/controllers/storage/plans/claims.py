@@ -64,6 +64,8 @@ class ClaimObserved:
     nodes: Callable[[], Sequence[core.Node]] = tuple
     # Whether an unfinished pod names the claim. Unlike the `users`, that pod may still lack a node.
     is_referenced: bool = False
+    # The annotation ACCESS that `named_volume` should have, or "".
+    access: str = ""
     # The wall time.
     now_ns: int = 0
 
@@ -311,6 +313,8 @@ def _plan_bound(claim: Claim, volume: Volume, observed: ClaimObserved) -> Binder
     """Returns the step for a bound claim: grow its volume if requested, and keep its status current."""
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep("update", with_finalizer(claim, volumes.CLAIM_PROTECTION))
+    if observed.access and observed.access != volume.metadata.annotations.get(volumes.ACCESS):
+        return BinderStep("update", with_annotation(volume, volumes.ACCESS, observed.access))
     if csi.is_csi(volume):
         return _plan_bound_to_csi(claim, volume, observed)
     requests = claim.spec.resources.requests
