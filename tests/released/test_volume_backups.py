@@ -24,7 +24,9 @@ MASTER = ("master", "--data-dir", "m1", "--listen", ADDRESS)
 AGENT = ("agent", "--name", "n1", "--data-dir", "n1", "--master", ADDRESS, "--network", "host")
 
 
-@pytest.mark.parametrize("version", exhaustive_except(["0.5.0"], VERSIONS[VERSIONS.index("0.5.0") :]))
+@pytest.mark.parametrize(
+    "version", exhaustive_except(["0.5.0", "0.7.0"], VERSIONS[VERSIONS.index("0.5.0") :])
+)
 async def test_the_volumes_and_images_of_a_scheduled_backup_restore(version: str, tmp_path: Path) -> None:
     old = old_code(version)
     (tmp_path / "password").write_text("correct horse battery staple")

@@ -94,6 +94,7 @@ async def test_all_that_applications_write_is_saved_and_shared_storage_is_restor
         for note in notes:
             note.write_text("newer")
         restore = f"snapshot restore-volumes {home}/backups --password-file {tmp_path}/password"
+        assert "name volume/shared" in await site.type(f"backup restore nightly note -n {name}", 1)
         await site.type(restore)
         await site.type(f"{restore.replace('-volumes', '-namespace')} {name}")
         assert [each.read_text() for each in notes] == ["newer"] * 3

@@ -298,6 +298,19 @@ async def test_an_attached_up_ends_with_the_tests(site):
     await folder.type("compose down")
 
 
+async def test_an_attached_up_loses_no_line_of_a_log_that_is_rotated(site):
+    # These 70 MB exceed the five files of 10 MiB that a node keeps.
+    folder = site.project("flood", services(app=service("yes $(printf %0999d 1) | head -n 70000")))
+    async with folder.start("compose up") as up:
+        # The pipe is read only after the container has ended.
+        await until(
+            lambda: site.client.list(POD, "flood"),
+            lambda pods: [each.status.phase for each in pods.items] == ["Succeeded"],
+        )
+        assert (await up.stdout.read()).count(b"00001\n") == 70000
+    await folder.type("compose down")
+
+
 async def test_ctrl_c_stops_and_a_terminal_reaches_the_container(site):
     script = "trap 'echo goodbye; exit' TERM; echo hello; while true; do sleep 0.1; done"
     folder = site.project("attached", services(app=service(script, restart="always")))

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import json
 import os
+import shutil
 import socket
 import stat
 from pathlib import Path
@@ -94,6 +95,28 @@ async def test_projects_share_a_volume_until_the_last_one_gives_it_up(site):
 
     await backup.type("compose down -v")
     await until(remaining, lambda found: not found)
+
+
+async def test_only_the_owners_choice_lets_a_folder_or_a_volume_start_empty(site):
+    db = IDLE | {"volumes": ["./data:/data", "rows:/rows"]}
+    folder = site.project("afresh", compose_file({"rows": {}}, db=db))
+    await folder.type("compose up -d")
+    await folder.type("compose exec -T db touch /data/table")
+    await until(lambda: folder.type("get configmaps -n afresh -o yaml"), lambda it: "file_count" in it.out)
+    await folder.type("compose down")
+    shutil.rmtree(folder.path / "data")
+    assert "volume start-empty" in (await folder.type("compose up -d", code=1)).err
+    await folder.type("compose down -v")
+    await folder.type("compose up -d")
+
+    await folder.type("compose down")
+    claim = await site.client.get(PERSISTENT_VOLUME_CLAIM, "afresh", "rows")
+    shutil.rmtree(site.cluster.data_dir / "n1/volumes" / claim.spec.volumeName / "data")
+    await folder.type("compose up -d", code=1)
+    await until(lambda: folder.type("get pvc rows -n afresh -o yaml"), lambda it: "data-missing" in it.out)
+    await folder.type("volume start-empty rows -n afresh")
+    await folder.type("compose up -d")
+    await folder.type("compose down -v")
 
 
 @needs_docker

@@ -290,5 +290,5 @@ async def test_a_compose_file_is_planned_and_applied_only_with_the_viewers_right
         await site.run(f"create rolebinding reader --role=reader --group=system:authenticated -n {namespace}")
         await button(page, "Try again").click()
         await button(page, "Deploy").click()
-        await expect(page.get_by_role("alert")).to_contain_text('cannot create resource "pods"')
+        await expect(page.get_by_role("alert")).to_contain_text('cannot create resource "statefulsets"')
         assert await site.run(f"get jobs,services -n {namespace} -o name") == ""
