@@ -233,6 +233,9 @@ async def test_the_pod_of_a_dead_machine_goes_on_from_the_replica_and_newer_data
         await cluster.restart(cluster.agents[here])
         copies = await db.until(lambda copies: copies.snapshots and copies.replica)
         assert copies.replica.node == here
+        out = io.StringIO()
+        await run(["status", "--server", cluster.server, PATIENT_COMMAND], out=out, err=out)
+        assert f"the snapshot {copies.snapshots[0].name} has its data" in out.getvalue()
         await db.type("ls data")
         await db.type(f"restore data {copies.snapshots[0].name}")
         assert (data / "late").read_text() == "never copied"

@@ -14,8 +14,8 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# Tells the user what `volume_recovery` has found, for example that the volume was missing from the store, or
-# that its data is on another node than the store said. It stays until a user removes it.
+# Tells the user why to check the volume's data: a failover may have lost writes, or the store knew less than a
+# node. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"

@@ -65,16 +65,19 @@ def plan(observed: VolumeObserved) -> CopyStep:
     when = format_seconds(copies.replica.time)
     task_id = observed.volume.metadata.resourceVersion
     task = Task(id=task_id, verb=record.FAILOVER, node=node, summary=f"as of {when}")
-    loss = (
-        "has all that was written"
-        if replica_state(observed) == WHOLE
-        else f"may lack what was written after {when}"
-    )
+    loss = "has all that was written"
+    notice = ""
+    if replica_state(observed) != WHOLE:
+        loss = f"may lack what was written after {when}"
+        notice = (
+            f"It has failed over from node {observed.node}, and {loss}. Once that node is back, the snapshot "
+            f"before-failover-{task_id} has its data"
+        )
     message = (
         f"Node {observed.node} is lost. The volume goes on from its replica on node {node}, which {loss}"
     )
     events = [*ended.events, VolumeEvent("Warning", "VolumeFailover", message)]
-    return replace(tasks.begin_install(ended.copies, task), events=events)
+    return replace(tasks.begin_install(ended.copies, task), events=events, notice=notice)
 
 
 def why_no_failover(observed: VolumeObserved) -> str:

@@ -31,7 +31,7 @@ from orchestra.objects.volumes.copies import (
     write_copies,
 )
 from orchestra.objects.volumes.matching import is_reachable
-from orchestra.objects.volumes.versions import advance
+from orchestra.objects.volumes.versions import FOUND, advance
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
@@ -99,6 +99,8 @@ class Write:
     # The volume's new class and the folder of its new home, or "" for no change.
     storage_class: str = ""
     folder: str = ""
+    # What `status` shows until the owner has checked the data, or "".
+    notice: str = ""
 
     @property
     def changes_mirror(self) -> bool:
@@ -113,6 +115,8 @@ class Write:
             volumes.move_home(volume, self.folder)
         if self.storage_class:
             volumes.change_class(volume, self.storage_class)
+        if self.notice:
+            volume.metadata.annotations[FOUND] = self.notice
         write_copies(volume, self.copies)
         if self.changes_mirror:
             from orchestra.objects.volumes import mirrors
