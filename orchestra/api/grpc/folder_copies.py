@@ -15,12 +15,13 @@ from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.control.agents.reports.host_folders import change_records
 from orchestra.objects.findings.missing_data import in_use_remedy, restore_command, start_empty_advice
-from orchestra.objects.kinds import CONFIG_MAP, NODE, POD
+from orchestra.objects.kinds import CONFIG_MAP, JOB, NODE, POD, name_of
 from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.backups import IS_MISSING, LACKS_DATA, NEVER_MOUNTED, destination_files
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
+from orchestra.objects.workloads.replacements import job_name_of, why_needs_force
 from orchestra.pb import core, meta
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
@@ -285,13 +286,15 @@ async def _held_pods(objects: ObjectStore, node: str, message: bytes | CopyResul
 
 
 async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
-    for metadata in (pod.metadata for pod in pods):
-        name = f"{metadata.namespace}/{metadata.name}"
-        if MIRROR in metadata.annotations:
-            raise BadRequest(f"the static pod {name} mounts it: move its manifest away first")
-        is_recreated = any(each.controller for each in metadata.ownerReferences)
-        if not (force or is_recreated or metadata.HasField("deletionTimestamp")):
-            raise BadRequest(f"pod {name} mounts it, and no controller would recreate it: --force deletes it")
+    for pod in pods:
+        if MIRROR in pod.metadata.annotations:
+            raise BadRequest(f"the static pod {name_of(pod)} mounts it: move its manifest away first")
+        job = None
+        if name := job_name_of(pod):
+            with contextlib.suppress(NotFound):
+                job = await objects.get(JOB, pod.metadata.namespace, name)
+        if not force and (why := why_needs_force(pod, job)):
+            raise BadRequest(why)
     for metadata in (pod.metadata for pod in pods):
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
         with contextlib.suppress(NotFound, PreconditionFailed):

@@ -39,7 +39,7 @@ from orchestra.objects.volumes.mirror_readiness import record_of
 from orchestra.objects.volumes.mirrors import OVERWRITTEN_ON, why_not_redundant
 from orchestra.pb import storage
 
-_FORCE: Final = Flag("force", "Also delete pods without a controller, which are not replaced.", type="bool")
+_FORCE: Final = Flag("force", "Also delete pods that would not be started again.", type="bool")
 _WAIT_FLAGS: Final = (
     Flag(
         "timeout", "How long to wait. 0 means no limit. The task continues after a timeout.", type="duration"
@@ -317,8 +317,8 @@ COMMANDS = (
                 (
                     Flag(
                         "force",
-                        "Also delete pods without a controller, and accept a snapshot whose checksum no "
-                        "longer matches, or a mirrored volume's copy that was being resynchronized.",
+                        "Also delete pods that would not start again, and accept a snapshot whose checksum "
+                        "no longer matches, or a mirrored volume's copy that was being resynchronized.",
                         type="bool",
                     ),
                     Flag(

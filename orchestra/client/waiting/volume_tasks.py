@@ -48,7 +48,7 @@ class ClaimedVolume:
     name: str
     # Receives a line for each stage of a task.
     report: Callable[[str], None]
-    # Lets a task delete pods without a controller, and restore a snapshot whose checksum has changed.
+    # Lets a task delete pods that are not replaced, and restore a snapshot whose checksum has changed.
     force: bool = False
     # How long to follow a task. 0 means no limit.
     timeout_seconds: float = 0

@@ -99,7 +99,7 @@ class Task:
     node: str = ""
     # The name of the snapshot that is taken, restored or removed, or the class to which the volume moves.
     name: str = ""
-    # Whether the task may delete pods that have no controller, and restore a snapshot whose files no longer
+    # Whether the task may delete pods that are not replaced, and restore a snapshot whose files no longer
     # match its checksum.
     force: bool = False
     stage: str = ASKED

@@ -9,7 +9,8 @@ from orchestra.objects.kinds import ApiObject, name_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.policies.budgets import is_healthy
 from orchestra.objects.temporary_replicas import is_silent_original
-from orchestra.pb import core
+from orchestra.objects.workloads.jobs import runs_once
+from orchestra.pb import batch, core
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import ScalableObject
@@ -30,6 +31,26 @@ def owner_of(pod: ApiObject) -> PodOwner | None:
         if each.controller:
             return PodOwner(each.kind, pod.metadata.namespace, each.name, each.uid)
     return None
+
+
+def job_name_of(pod: core.Pod) -> str:
+    """Returns the name of the Job that controls the pod, or ""."""
+    owner = owner_of(pod)
+    return owner.name if owner and owner.kind == "Job" else ""
+
+
+def why_not_replaced(pod: core.Pod, job: batch.Job | None) -> str:
+    """Returns why no pod would follow this one after its deletion, or "". `job` is its Job, if it has one."""
+    if owner_of(pod) is None:
+        return "it has no controller, and is not replaced"
+    return "it runs only once, and is not started again" if job and runs_once(job) else ""
+
+
+def why_needs_force(pod: core.Pod, job: batch.Job | None) -> str:
+    """Returns why a move or a restore of its volume deletes a pod only with --force, or ""."""
+    is_over = pod.metadata.HasField("deletionTimestamp") or pod.status.phase in FINISHED
+    why = "" if is_over else why_not_replaced(pod, job)
+    return f"pod {name_of(pod)} would have to stop, but {why} (use --force to delete it)" if why else ""
 
 
 def is_daemon(pod: core.Pod) -> bool:

@@ -50,17 +50,16 @@ class Drainer:
         informers = context.informers
         self._nodes = informers.of(NODE)
         self._pods = informers.of(POD)
-        self._jobs = informers.of(kinds.JOB)
         self._budgets = informers.of(kinds.POD_DISRUPTION_BUDGET)
         self._owners = (
             informers.of(kinds.REPLICA_SET),
             informers.of(kinds.REPLICATION_CONTROLLER),
             informers.of(kinds.STATEFUL_SET),
         )
-        for informer in (self._jobs, *self._owners):
+        for informer in self._owners:
             informer.add_index(_BY_UID, lambda obj: (obj.metadata.uid,))
         self.informers: tuple[Informer, ...] = (
-            self._nodes, self._jobs, self._budgets, *self._owners, *volumes.caches.informers,
+            self._nodes, volumes.jobs, self._budgets, *self._owners, *volumes.caches.informers,
         )  # fmt: skip
 
     async def catch_up(self) -> None:
@@ -79,7 +78,7 @@ class Drainer:
             nodes=self._nodes.list(),
             pods_on=lambda node: self._pods.by_index(BY_NODE, node),
             workload=cache(self._workload),
-            job=lambda uid: next(iter(self._jobs.by_index(_BY_UID, uid)), None),
+            job_of=self._volumes.job_of,
             volumes=self._volumes.caches.volumes.list,
             volume_of=self._volume_of,
             observe=self._volumes.observe,
@@ -142,15 +141,16 @@ class Drainer:
         if daemons and request.ignore_daemonsets:
             progress.warnings.append(f"ignoring DaemonSet-managed Pods: {', '.join(map(name_of, daemons))}")
         if request.mode != DrainRequest.EVICT:
-            running = [pod for pod in pods if not is_finished(pod) and controller_uid(pod)]
-            reasons = mobility.immovable_pods(cluster, running)
-            for pod in running:
-                if why := reasons.get(pod.metadata.uid):
-                    progress.immovable[mobility.application_of(cluster, pod)] = why
+            running = [pod for pod in pods if not is_finished(pod)]
+            progress.immovable.update(
+                mobility.immovable_applications(cluster, running, obeys_budgets=not request.disable_eviction)
+            )
+            if not request.pod_selector:
+                progress.immovable.update(mobility.immovable_idle_claims(cluster, request.node))
             with_files = {
                 mobility.application_of(cluster, pod)
                 for pod in running
-                if DOCKER_OPTIONS in pod.metadata.annotations
+                if DOCKER_OPTIONS in pod.metadata.annotations and controller_uid(pod)
             }
             if with_files:
                 names = ", ".join(sorted(with_files))

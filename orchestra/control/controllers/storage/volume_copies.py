@@ -97,8 +97,8 @@ class VolumeCopiesReconciler:
         self._recorder = context.recorder("volume-copies")
         self.observer = VolumeObserver(context, why_unplaced)
         self._memories = self.observer.memories
-        self.informers = (*self.observer.caches.informers, self.observer.nodes)
-        self._pods, _claims, self._volumes, classes, nodes = self.informers
+        self.informers = (*self.observer.caches.informers, self.observer.nodes, self.observer.jobs)
+        self._pods, _claims, self._volumes, classes, nodes, _jobs = self.informers
         self._volumes.subscribe(self._volume_changed)
         self._pods.subscribe(self._pod_changed)
         classes.subscribe(self._class_changed)

@@ -21,11 +21,12 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     VolumeObserved,
 )
 from orchestra.objects import volumes
-from orchestra.objects.kinds import NODE
+from orchestra.objects.kinds import JOB, NODE
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import MOVE, read_copies
 from orchestra.objects.volumes.matching import is_in_topology
-from orchestra.pb import core, storage
+from orchestra.objects.workloads.replacements import job_name_of
+from orchestra.pb import batch, core, storage
 from orchestra.store.informer import BY_NODE
 from orchestra.store.volume_caches import VolumeCaches
 
@@ -78,6 +79,7 @@ class VolumeObserver:
         self._began_ns = context.clock.monotonic_ns()
         self.caches = VolumeCaches(context.informers)
         self.nodes = context.informers.of(NODE)
+        self.jobs = context.informers.of(JOB)
         self.caches.volumes.add_index(_BY_TASK, _task_ids)
         # The controller maintains these two: its memory by volume name, and the number of running
         # replications.
@@ -94,6 +96,9 @@ class VolumeObserver:
         claims = (self.caches.claims.get(pod.metadata.namespace, name) for name in names)
         found = (self.caches.volume_of(claim) for claim in claims if claim is not None)
         return [volume for volume in found if volume is not None]
+
+    def job_of(self, pod: core.Pod) -> batch.Job | None:
+        return self.jobs.get(pod.metadata.namespace, job_name_of(pod))
 
     def _pods(self, volume: storage.PersistentVolume) -> list[core.Pod]:
         ref = volume.spec.claimRef
@@ -163,6 +168,7 @@ class VolumeObserver:
                 storage_class is None or is_in_topology(storage_class, node.metadata.labels)
             ),
             storage_class=partial(self.caches.classes.get, ""),
+            job_of=self.job_of,
             mirror_report=partial(self._context.liveness.mirror_report, volume.metadata.uid),
             find_group=cache(partial(self._group, volume)),
             refuses_copy=lambda pods, holder, node: (

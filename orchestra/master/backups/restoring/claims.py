@@ -21,6 +21,7 @@ from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.kinds import (
+    JOB,
     NAMESPACE,
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
@@ -30,6 +31,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume, describe
+from orchestra.objects.workloads.replacements import job_name_of, why_needs_force
 from orchestra.pb import core, storage
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 
@@ -108,11 +110,13 @@ async def _started_pods(claim: ClaimedVolume) -> list[core.Pod]:
     is_held = live is not None and bool(volumes.why_awaits_data(live))
     scheduled = (pod for pod in await pods_with(claim) if pod.spec.nodeName)
     pods = [pod for pod in scheduled if not (is_held and pod.status.phase == "Pending")]
-    for metadata in (pod.metadata for pod in pods):
-        if not claim.force and not any(each.controller for each in metadata.ownerReferences):
-            raise OrchestraError(
-                f"pod {metadata.name} uses it, and no controller would recreate it: --force deletes it"
-            )
+    for pod in () if claim.force else pods:
+        job = None
+        if name := job_name_of(pod):
+            with suppress(NotFound):
+                job = await claim.client.get(JOB, claim.namespace, name)
+        if why := why_needs_force(pod, job):
+            raise OrchestraError(why)
     return pods
 
 

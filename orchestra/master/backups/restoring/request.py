@@ -35,7 +35,7 @@ class RestoreRequest:
     overwrite: bool = False
     # Whether a claim is created, or a workload moved, although the backup lacks its data.
     allow_empty: bool = False
-    # Whether pods without a controller may be deleted.
+    # Whether pods that are not replaced may be deleted.
     force: bool = False
     # For each volume. 0 means no limit.
     timeout_seconds: float = 0

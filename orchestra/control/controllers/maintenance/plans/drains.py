@@ -30,7 +30,7 @@ from orchestra.objects.volumes import mirror_readiness, mirrors
 from orchestra.objects.volumes.copies import title
 from orchestra.objects.volumes.failover_readiness import WHOLE, claim_of
 from orchestra.objects.volumes.mirror_readiness import claim_text
-from orchestra.objects.workloads.replacements import Workload
+from orchestra.objects.workloads.replacements import Workload, why_not_replaced
 from orchestra.pb import core
 from orchestra.pb.drains_v1_pb2 import DrainState
 
@@ -84,7 +84,7 @@ def plan(
     step = DrainStep(copy_of(state), leaving)
     state = step.state
     replaced = (
-        pod for pod in leaving if not is_finished(pod) and not mobility.why_not_replaced(cluster, pod)
+        pod for pod in leaving if not is_finished(pod) and not why_not_replaced(pod, cluster.job_of(pod))
     )
     state.claims[:] = sorted({*state.claims, *(claim for pod in replaced for claim in lasting_claims(pod))})
 

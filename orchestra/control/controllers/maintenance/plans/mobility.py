@@ -1,7 +1,7 @@
-"""Predicts which pods of a node could not run on another one, and which would lose files on the way."""
+"""Predicts which pods and volumes of a node could not go to another one."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.maintenance.plans.model import (
@@ -13,13 +13,16 @@ from orchestra.control.controllers.storage.mirrors import placement
 from orchestra.control.controllers.storage.plans.copies import handovers
 from orchestra.control.controllers.storage.plans.copies.model import VolumeObserved
 from orchestra.objects import volumes
+from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import name_of
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.policies import budgets
 from orchestra.objects.volumes import host_paths, mirrors
+from orchestra.objects.volumes.failover_readiness import claim_of
 from orchestra.objects.volumes.folders import is_system_path
 from orchestra.objects.volumes.matching import is_reachable
-from orchestra.objects.workloads import jobs
-from orchestra.objects.workloads.replacements import owner_of
+from orchestra.objects.volumes.mirror_readiness import claim_text
+from orchestra.objects.workloads.replacements import owner_of, why_not_replaced
 from orchestra.pb import core
 
 
@@ -28,14 +31,6 @@ def application_of(cluster: ClusterObserved, pod: core.Pod) -> str:
     workload = cluster.workload(controller_uid(pod))
     owner = (workload and owner_of(workload.owner)) or owner_of(pod)
     return f"{owner.kind.lower()} {owner.namespace}/{owner.name}" if owner else f"pod {name_of(pod)}"
-
-
-def why_not_replaced(cluster: ClusterObserved, pod: core.Pod) -> str:
-    """Returns why nothing creates another pod after this one's eviction, or ""."""
-    if not controller_uid(pod):
-        return "it has no controller, and is not replaced"
-    job = cluster.job(controller_uid(pod))
-    return "it runs only once, and is not started again" if job and jobs.runs_once(job) else ""
 
 
 def volume_destination(observed: VolumeObserved) -> tuple[str, str]:
@@ -58,7 +53,7 @@ def volume_destination(observed: VolumeObserved) -> tuple[str, str]:
 
 def _why_tied(cluster: ClusterObserved, pod: core.Pod) -> str:
     """Returns what ties a pod's replacement to the pod's node, whatever other nodes there are, or ""."""
-    owner = cluster.job(controller_uid(pod))
+    owner = cluster.job_of(pod)
     workload = cluster.workload(controller_uid(pod))
     controller = workload.owner if workload else owner
     if controller is not None and controller.spec.template.spec.nodeName:
@@ -75,7 +70,7 @@ def _destination(
     cluster: ClusterObserved, pod: core.Pod, arrivals: dict[str, list[core.Pod]]
 ) -> tuple[str, str]:
     """Returns a node that would take the pod and "", or "" and the reason for none."""
-    if why := why_not_replaced(cluster, pod) or _why_tied(cluster, pod):
+    if why := why_not_replaced(pod, cluster.job_of(pod)) or _why_tied(cluster, pod):
         return "", why
     bound = list(filter(None, map(cluster.volume_of, lasting_claims(pod))))
     for observed in filter(None, map(cluster.observe, bound)):
@@ -106,3 +101,47 @@ def immovable_pods(cluster: ClusterObserved, pods: Sequence[core.Pod]) -> dict[s
         else:
             reasons[pod.metadata.uid] = why
     return reasons
+
+
+def _held_by_budgets(
+    cluster: ClusterObserved, pods: Sequence[core.Pod], immovable: Collection[str]
+) -> Iterator[tuple[core.Pod, str]]:
+    """Yields the pods that a budget would keep even if every pod that can run elsewhere were ready."""
+    for budget in cluster.budgets():
+        neighbours = (pod for pod in pods if pod.metadata.namespace == budget.metadata.namespace)
+        selected = budgets.selected_pods(budget, neighbours)
+        lost = [pod for pod in selected if pod.metadata.uid in immovable]
+        for pod in lost or selected:
+            # At best, it is the last of the pods that leave for good.
+            best = copy_of(budget.status)
+            best.currentHealthy = best.expectedPods - max(1, len(lost)) + int(budgets.is_healthy(pod))
+            # A budget without a status has not been counted yet.
+            if best.observedGeneration and budgets.why_eviction_refused(budget, best, pod):
+                needs = f"it needs {best.desiredHealthy} of {best.expectedPods} pods"
+                why = budgets.problem_of(best) or needs
+                yield pod, f"the drain would wait for ever for budget {budget.metadata.name}: {why}"
+
+
+def immovable_applications(
+    cluster: ClusterObserved, pods: Sequence[core.Pod], *, obeys_budgets: bool
+) -> dict[str, str]:
+    """Returns by application why some of these unfinished pods cannot be evicted, or not run elsewhere."""
+    # A pod without a controller needs --force, which is warning enough.
+    reasons = immovable_pods(cluster, [pod for pod in pods if controller_uid(pod)])
+    found = {application_of(cluster, pod): why for pod in pods if (why := reasons.get(pod.metadata.uid))}
+    held = _held_by_budgets(cluster, pods, reasons) if obeys_budgets else ()
+    for application, why in {application_of(cluster, pod): why for pod, why in held}.items():
+        found[application] = f"{why}. Besides, {found[application]}" if application in found else why
+    return found
+
+
+def immovable_idle_claims(cluster: ClusterObserved, node: str) -> dict[str, str]:
+    """Returns by claim why the pods that start later with a volume of the node would wait for that node."""
+    found = {}
+    for volume in cluster.volumes():
+        is_bound = volumes.node_of(volume) == node and cluster.volume_of("/".join(claim_of(volume))) == volume
+        observed = cluster.observe(volume) if is_bound and not volumes.is_mirrored(volume) else None
+        is_idle = observed is not None and all(pod.spec.nodeName != node for pod in observed.pods)
+        if observed and is_idle and (why := volume_destination(observed)[1]):
+            found[claim_text(volume)] = f"no pod runs with it now, but {why}"
+    return found

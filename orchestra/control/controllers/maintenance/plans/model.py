@@ -18,8 +18,7 @@ class ClusterObserved:
     pods_on: Callable[[str], Sequence[core.Pod]]
     # Returns a ReplicaSet, ReplicationController or StatefulSet with its pods, by its uid.
     workload: Callable[[str], Workload | None]
-    # Returns a Job by its uid.
-    job: Callable[[str], batch.Job | None] = lambda uid: None
+    job_of: Callable[[core.Pod], batch.Job | None] = lambda pod: None
     volumes: Callable[[], Sequence[storage.PersistentVolume]] = tuple
     # Returns the volume that is bound to a claim, given as NAMESPACE/NAME.
     volume_of: Callable[[str], storage.PersistentVolume | None] = lambda claim: None

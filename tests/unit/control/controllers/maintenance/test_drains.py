@@ -4,8 +4,10 @@ import asyncio
 
 import pytest
 
-from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET
+from orchestra.objects.policies import budgets
 from orchestra.objects.volumes.copies import read_copies
+from orchestra.pb import policy
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.drains_v1_pb2 import DrainProgress, DrainRequest
 from tests.unit.control.controllers.storage.test_volume_copies import LONG, Site, site
@@ -151,6 +153,70 @@ async def test_an_application_that_cannot_move_is_named_beforehand(site, classes
     assert why in (await preview(site)).immovable["statefulset default/db"]
     assert not (await site.objects.get(POD, "default", "db")).metadata.HasField("deletionTimestamp")
     assert (await drain(site, "".join(classes), **spec)).is_drained
+
+
+@pytest.mark.parametrize("has_last_copy", [True, False])
+async def test_a_stopped_application_does_not_wait_for_a_drained_node(site, has_last_copy: bool) -> None:
+    await start(site, a="twice", b="twice")
+    site.write("a", "last")
+    await cordon(site)
+    if has_last_copy:
+        await site.remove("db")
+        assert (await drain(site, "ab")).is_drained
+    site.liveness.disconnected("n1", None, site.clock.monotonic_ns())
+    await asyncio.sleep(1)
+    if not has_last_copy:
+        await site.remove("db")
+    await site.pod("db", "", "ab")
+    (node,) = await site.places("ab")
+    assert (node != "n1", site.disks[node, "a"]["data"]) == (has_last_copy, ("last",))
+
+
+async def test_the_volumes_of_stopped_applications_that_stay_are_named(site) -> None:
+    await site.add(a="twice", b="once", c="once")
+    await site.pod("db", "n1", "c")
+    immovable = (await preview(site)).immovable
+    assert set(immovable) == {"claim default/b", "statefulset default/db"}
+    assert "`orchestra volume move`" in immovable["claim default/b"]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "claims", "needed", "is_named"),
+    [
+        (["n1"], "", 1, True),
+        (["n1", "n2"], "", 2, True),
+        (["n1", "n2"], "", 1, False),
+        (["n1", "n1"], "", 1, False),
+        (["n1", "n1"], "a", 1, True),
+    ],
+)
+async def test_a_budget_that_can_never_allow_the_drain_is_named(
+    site, nodes, claims, needed, is_named
+) -> None:
+    def make_ready(pod) -> None:
+        pod.status.phase = "Running"
+        pod.status.conditions.add(type="Ready", status="True")
+
+    await site.add(a="once")
+    pods = []
+    for index, node in enumerate(nodes):
+        await site.pod(f"db-{index}", node, claims)
+        pods.append(
+            await site.objects.mutate(POD, "default", f"db-{index}", make_ready, subresource="status")
+        )
+    spec = {"selector": {}, "minAvailable": {"type": 0, "intVal": needed}}
+    await site.objects.create(
+        policy.PodDisruptionBudget(metadata={"namespace": "default", "name": "b"}, spec=spec)
+    )
+
+    def count(budget) -> None:
+        budget.status.CopyFrom(budgets.status_of(budget, pods, lambda kind, name: None, 0, {}))
+
+    await site.objects.mutate(POD_DISRUPTION_BUDGET, "default", "b", count, subresource="status")
+    why = (await preview(site)).immovable.get("statefulset default/db", "")
+    assert (f"budget b: it needs {needed} of {len(nodes)} pods" in why) == is_named
+    deleting = DrainRequest(node="n1", mode=DrainRequest.PREVIEW, disable_eviction=True)
+    assert "budget" not in str((await step(site, deleting)).immovable)
 
 
 async def test_pods_that_fit_only_one_by_one_are_named(site) -> None:

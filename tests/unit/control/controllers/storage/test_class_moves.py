@@ -108,3 +108,19 @@ async def test_a_store_from_before_the_move_learns_the_folder_from_the_node(site
     await ask(site, RECLASS, "ssd")
     assert adopt_node_record("n1", VolumeReport(held=await site.volume("a"), has_data=True), 1, 2, restored)
     assert (volumes.home_of(restored), restored.spec.storageClassName) == ("/ssd/a", "ssd")
+
+
+@pytest.mark.parametrize("name", ["twice", "ssd"])
+async def test_a_volume_becomes_replicated_once_it_has_no_pods(site, name: str) -> None:
+    parameters = {"folder": "/ssd", "copySeconds": "180"}
+    await site.objects.create(message(storage_class("ssd", parameters=parameters)))
+    await site.add(a="once")
+    site.write("a", "row")
+    await site.pod("db", "n1", "a")
+    await ask(site, RECLASS, name)
+    assert "only while it has no pods" in read_copies(await site.volume("a")).ended.message
+    await site.remove("db")
+    await ask(site, RECLASS, name)
+    (node,) = await site.replicas("a")
+    disk = site.disks[(node, "a", "/ssd") if name == "ssd" else (node, "a")]
+    assert (await claim_class(site), disk["copy"]) == (name, ("row",))

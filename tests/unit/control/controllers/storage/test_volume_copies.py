@@ -25,7 +25,7 @@ from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.copies import CONVERT, NO_ROOM, Copies, Task, read_copies, write_copies
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE, awaited_copies
 from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
-from orchestra.pb import core, meta
+from orchestra.pb import batch, core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
 from orchestra.store.kv.memory import MemoryStore
@@ -158,10 +158,10 @@ class Site:
     async def replicas(self, names):
         return {read_copies(await self.volume(name)).replica.node for name in names}
 
-    async def move(self, name, node):
+    async def move(self, name, node, *, force=False):
         def ask(volume):
             copies = read_copies(volume)
-            copies.task = Task("asked", "move", node)
+            copies.task = Task("asked", "move", node, force=force)
             write_copies(volume, copies)
 
         await self.objects.mutate(PERSISTENT_VOLUME, "", name, ask)
@@ -244,6 +244,35 @@ async def test_a_node_that_is_missing_after_the_masters_were_stopped_has_not_cra
     await site.lead(("n2", "n3"), planned)
     await site.replace("a")
     assert (await site.places("a") == {"n1"}) == planned
+
+
+@pytest.mark.parametrize("starts_during_the_copy", [False, True])
+@pytest.mark.parametrize(("retries", "force"), [(0, False), (0, True), (1, False)])
+async def test_a_move_ends_a_pod_that_runs_once_only_by_force(site, retries, force, starts_during_the_copy):
+    await site.add(a="once")
+    spec = {"restartPolicy": "Never", "containers": [{"name": "c", "command": ["true"]}]}
+    metadata = {"namespace": "default", "name": "import"}
+    job = batch.Job(metadata=metadata, spec={"backoffLimit": retries, "template": {"spec": spec}})
+    owner = {"controller": True, "apiVersion": "batch/v1", "kind": "Job", "name": "import"}
+    owner["uid"] = (await site.objects.create(job)).metadata.uid
+    pod = core.Pod(metadata={**metadata, "ownerReferences": [owner]}, spec={**spec, "nodeName": "n1"})
+    pod.spec.volumes.add(name="a").volumeSource.persistentVolumeClaim.claimName = "a"
+    site.copy_seconds = 60
+    if starts_during_the_copy:
+        await site.move("a", "n2", force=force)
+    await site.objects.create(pod)
+    await site.objects.mutate(
+        POD, "default", "import", lambda pod: setattr(pod.status, "phase", "Running"), subresource="status"
+    )
+    if not starts_during_the_copy:
+        await site.move("a", "n2", force=force)
+    await asyncio.sleep(LONG)
+    is_deleted = all(
+        each.metadata.HasField("deletionTimestamp") for each in (await site.objects.list(POD)).items
+    )
+    assert is_deleted == bool(retries or force)
+    if not is_deleted:
+        assert "it runs only once" in read_copies(await site.volume("a")).ended.message
 
 
 async def test_an_idle_volume_writes_nothing(site):

@@ -40,8 +40,12 @@ def _why_rejected(observed: VolumeObserved, copies: Copies, task: Task, wanted: 
         return "a mirrored volume keeps its class, and only `orchestra volume convert` makes one"
     if observed.is_replicated and record.COPY_SECONDS not in wanted.parameters:
         return f"the volume would lose its replica: use a class that also has {record.COPY_SECONDS}"
-    if not observed.is_replicated and record.COPY_SECONDS in wanted.parameters:
-        return f"{name} is replicated, and the volume is not"
+    if not observed.is_replicated and record.COPY_SECONDS in wanted.parameters and observed.pods:
+        # Whether a pod is fenced for a failover is decided when it is created.
+        return (
+            "a volume becomes replicated only while it has no pods: remove them with `orchestra compose "
+            "down` or `orchestra scale --replicas=0`, and repeat this"
+        )
     for node in observed.nodes():
         if node.metadata.name == task.node and not is_in_topology(wanted, node.metadata.labels):
             return f'the allowedTopologies of {name} exclude node "{task.node}"'

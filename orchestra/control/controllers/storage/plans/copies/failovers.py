@@ -8,6 +8,8 @@ A failover discards the writes since the last copy, so it happens only if all of
 - The pod can run on the new node with all its claims. So the volume's whole colocation group goes to one
   node.
 
+It waits until the node counts as dead, unless the node has been drained: then nothing can be lost.
+
 A failover is a task that starts directly in the last stage, INSTALLING, in which the replica becomes the
 volume's data. During that stage the volume is on hold, so that no pod starts with it.
 """
@@ -18,6 +20,7 @@ from typing import Final
 
 from orchestra.control.controllers.storage.plans.copies import tasks
 from orchestra.control.controllers.storage.plans.copies.model import (
+    RECONNECT_GRACE_NS,
     CopyStep,
     RunCopyCommands,
     VolumeEvent,
@@ -50,6 +53,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     # `failoverSeconds` of the volume's StorageClass, and its agent has had time to stop the pods that have
     # the annotation `orchestra.dev/at-most-one: "true"`.
     failover_at_ns = max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
+    if _is_drained(observed, members):
+        failover_at_ns = lost_since_ns + RECONNECT_GRACE_NS
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
     copies = observed.copies()
@@ -78,6 +83,13 @@ def plan(observed: VolumeObserved) -> CopyStep:
     )
     events = [*ended.events, VolumeEvent("Warning", "VolumeFailover", message)]
     return replace(tasks.begin_install(ended.copies, task), events=events, notice=notice)
+
+
+def _is_drained(observed: VolumeObserved, members: list[VolumeObserved]) -> bool:
+    """Whether the volume's node is cordoned or deleted, and no pod has run there since the last copies."""
+    nodes = (node for node in observed.nodes() if node.metadata.name == observed.node)
+    is_closed = all(node.spec.unschedulable for node in nodes)
+    return is_closed and all(replica_state(each) == WHOLE for each in members)
 
 
 def why_no_failover(observed: VolumeObserved) -> str:

@@ -32,7 +32,7 @@ from orchestra.objects.volumes.copies import (
 )
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.objects.volumes.versions import FOUND, advance
-from orchestra.pb import core, storage
+from orchestra.pb import batch, core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
 if TYPE_CHECKING:
@@ -223,6 +223,7 @@ class VolumeObserved:
     # Returns whether the allowedTopologies of the volume's class include a node.
     is_in_topology: Callable[[core.Node], bool] = lambda node: True
     storage_class: Callable[[str], storage.StorageClass | None] = lambda name: None
+    job_of: Callable[[core.Pod], batch.Job | None] = lambda pod: None
     # Returns a connected node's latest report about its copy of this mirrored volume, or None.
     mirror_report: "Callable[[str], MirrorReport | None]" = lambda node: None
 

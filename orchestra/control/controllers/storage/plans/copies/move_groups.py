@@ -40,7 +40,7 @@ def task_to_join(observed: VolumeObserved) -> Task | None:
         if task is None or task.verb != record.MOVE or task.cancelled or (ended and ended.id == task.id):
             continue
         if task.node != observed.node and task.stage in (record.COPYING, record.STOPPING):
-            # `force` allows the move to delete pods that have no controller.
+            # `force` allows the move to delete pods that are not replaced.
             return Task(task.id, record.MOVE, task.node, force=task.force)
     return None
 

@@ -38,6 +38,7 @@ from orchestra.objects import names
 from orchestra.objects.volumes import DATA_FOLDER, HOLD, PROVIDED, is_mirrored
 from orchestra.objects.volumes import copies as record
 from orchestra.objects.volumes.copies import COPY_FOLDER, REPLICA, Cleanup, Copies, Copy, Task, TaskOutcome
+from orchestra.objects.workloads.replacements import why_needs_force
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 
@@ -197,11 +198,8 @@ def why_pods_block(observed: VolumeObserved, task: Task) -> str:
     """Returns a message if the task would delete a pod that no controller replaces, or ""."""
     if task.force or task.verb == record.SNAPSHOT:
         return ""
-    for pod in observed.pods:
-        is_replaced = any(owner.controller for owner in pod.metadata.ownerReferences)
-        if pod.spec.nodeName and not is_replaced and not is_deleting(pod):
-            return f'pod "{pod.metadata.name}" has no controller to start it again (use --force to delete it)'
-    return ""
+    reasons = (why_needs_force(pod, observed.job_of(pod)) for pod in observed.pods if pod.spec.nodeName)
+    return next(filter(None, reasons), "")
 
 
 def admit(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
@@ -272,7 +270,7 @@ def _advance(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
     )
 
 
-def stop_pods(observed: VolumeObserved, task: Task) -> DeletePods | Wait | None:
+def stop_pods(observed: VolumeObserved, task: Task) -> CopyStep | None:
     """In the stage STOPPING, returns the step that ends the volume's pods. Returns None if none is left."""
     if task.stage != record.STOPPING:
         return None
@@ -286,6 +284,9 @@ def stop_pods(observed: VolumeObserved, task: Task) -> DeletePods | Wait | None:
     ]
     if not pods:
         return None
+    # A pod may have started during the first copy.
+    if why := why_pods_block(replace(observed, pods=pods), task):
+        return give_up(observed, why)
     running = [pod for pod in pods if not is_deleting(pod)]
     return DeletePods(running) if running else Wait()
 
