@@ -293,7 +293,8 @@ async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool
         if name := job_name_of(pod):
             with contextlib.suppress(NotFound):
                 job = await objects.get(JOB, pod.metadata.namespace, name)
-        if not force and (why := why_needs_force(pod, job)):
+        why = why_needs_force(pod, job)
+        if why and not force:
             raise BadRequest(why)
     for metadata in (pod.metadata for pod in pods):
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))

@@ -110,7 +110,9 @@ async def _started_pods(claim: ClaimedVolume) -> list[core.Pod]:
     is_held = live is not None and bool(volumes.why_awaits_data(live))
     scheduled = (pod for pod in await pods_with(claim) if pod.spec.nodeName)
     pods = [pod for pod in scheduled if not (is_held and pod.status.phase == "Pending")]
-    for pod in () if claim.force else pods:
+    if claim.force:
+        return pods
+    for pod in pods:
         job = None
         if name := job_name_of(pod):
             with suppress(NotFound):

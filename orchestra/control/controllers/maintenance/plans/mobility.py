@@ -112,14 +112,14 @@ def _held_by_budgets(
         selected = budgets.selected_pods(budget, neighbours)
         lost = [pod for pod in selected if pod.metadata.uid in immovable]
         for pod in lost or selected:
-            # At best, it is the last of the pods that leave for good.
+            # At best, it is the last of the pods that get no replacement.
             best = copy_of(budget.status)
             best.currentHealthy = best.expectedPods - max(1, len(lost)) + int(budgets.is_healthy(pod))
             # A budget without a status has not been counted yet.
             if best.observedGeneration and budgets.why_eviction_refused(budget, best, pod):
                 needs = f"it needs {best.desiredHealthy} of {best.expectedPods} pods"
                 why = budgets.problem_of(best) or needs
-                yield pod, f"the drain would wait for ever for budget {budget.metadata.name}: {why}"
+                yield pod, f"the drain would wait forever for budget {budget.metadata.name}: {why}"
 
 
 def immovable_applications(
@@ -141,7 +141,8 @@ def immovable_idle_claims(cluster: ClusterObserved, node: str) -> dict[str, str]
     for volume in cluster.volumes():
         is_bound = volumes.node_of(volume) == node and cluster.volume_of("/".join(claim_of(volume))) == volume
         observed = cluster.observe(volume) if is_bound and not volumes.is_mirrored(volume) else None
-        is_idle = observed is not None and all(pod.spec.nodeName != node for pod in observed.pods)
-        if observed and is_idle and (why := volume_destination(observed)[1]):
+        if observed is None or any(pod.spec.nodeName == node for pod in observed.pods):
+            continue
+        if why := volume_destination(observed)[1]:
             found[claim_text(volume)] = f"no pod runs with it now, but {why}"
     return found
