@@ -10,7 +10,13 @@ from typing import Final, TypedDict
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import UsageError
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.projects import WORKLOAD_KINDS, Workload, find_project, is_stopped
+from orchestra.cli.compose.projects import (
+    WORKLOAD_KINDS,
+    Workload,
+    find_project,
+    is_stopped,
+    template_containers,
+)
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.compose.containers import ServiceContainer, list_containers
@@ -22,6 +28,7 @@ from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.times import format_time
+from orchestra.objects.workloads import jobs
 from orchestra.pb import core, meta
 
 _COMMAND_LENGTH_MAX: Final = 20
@@ -38,7 +45,7 @@ class Publisher(TypedDict):
 
 
 class Row(TypedDict):
-    # Both are the name of the pod, or of the workload if the service is stopped.
+    # Both are the name of the pod, or of the workload if the service has no pod.
     ID: str
     Name: str
     Image: str
@@ -73,7 +80,13 @@ async def run_ps(session: Session) -> int:
     rows = [container_row(deployed.name, each, services, now_ns) for each in containers]
     if options.all or states:
         for workload in filter(is_stopped, await deployed.workloads(session.arguments)):
-            rows += _stopped_rows(deployed.name, workload, now_ns)
+            rows += _exited_rows(deployed.name, workload, "Stopped", now_ns)
+        for job in await deployed.ended_without_pods(session.arguments):
+            end = jobs.finished_condition(job)
+            if end is not None and not is_stopped(job):
+                word = jobs.INTERRUPTED if end.reason == jobs.INTERRUPTED else "Exited"
+                status = f"{word} {_since(end.lastTransitionTime, now_ns)} ago"
+                rows += _exited_rows(deployed.name, job, status, now_ns, code=int(end.type == jobs.FAILED))
     if states:
         rows = [row for row in rows if row["State"] in states]
     elif not options.all:
@@ -121,16 +134,13 @@ def container_row(
     )
 
 
-def _stopped_rows(project: str, workload: Workload, now_ns: int) -> list[Row]:
-    template = workload.spec.template
-    pod = core.Pod(spec=template.spec)
-    pod.metadata.name = workload.metadata.name
-    pod.metadata.creationTimestamp.CopyFrom(workload.metadata.creationTimestamp)
-    pod.metadata.annotations.update(template.metadata.annotations)
-    rows = [container_row(project, each, (), now_ns) for each in list_containers([pod])]
+def _exited_rows(project: str, workload: Workload, status: str, now_ns: int, code: int = 0) -> list[Row]:
+    containers = template_containers(workload, workload.metadata.name)
+    rows = [container_row(project, each, (), now_ns) for each in containers]
     for row in rows:
         row["State"] = "exited"
-        row["Status"] = "Stopped"
+        row["Status"] = status
+        row["ExitCode"] = code
     return rows
 
 

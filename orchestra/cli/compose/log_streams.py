@@ -25,6 +25,7 @@ from orchestra.compose.requests import container_names, stopped_containers
 from orchestra.objects.kinds import POD
 from orchestra.objects.times import parse_rfc3339, time_from_ns
 from orchestra.pb import core
+from orchestra.pb.api_v1_logs_pb2 import DeletedPod
 
 # ANSI's codes for cyan, yellow, green, magenta and blue.
 _COLORS: Final = (36, 33, 32, 35, 34)
@@ -96,10 +97,16 @@ class ContainerLog:
     """Prints the log of one container, and no line twice."""
 
     def __init__(
-        self, deployed: DeployedProject, container: ServiceContainer, printer: LogPrinter, log_range: LogRange
+        self,
+        deployed: DeployedProject,
+        container: ServiceContainer,
+        printer: LogPrinter,
+        log_range: LogRange,
+        deleted: DeletedPod | None = None,
     ) -> None:
         self._deployed = deployed
         self._container = container
+        self._deleted = deleted
         self._printer = printer
         self._range = log_range
         # The timestamp of the last line that was printed, and how many printed lines have it.
@@ -159,6 +166,7 @@ class ContainerLog:
             tail_lines=self._range.tail,
             since_time=None if since_ns is None else time_from_ns(since_ns),
             timestamps=True,
+            deleted=self._deleted,
             all_runs=all_runs,
         )
         rest = b""

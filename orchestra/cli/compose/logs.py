@@ -2,15 +2,18 @@
 
 import re
 import shlex
+from collections.abc import Collection
 from datetime import datetime
 
 from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.compose.log_streams import ContainerLog, LogFollower, LogPrinter, LogRange
-from orchestra.cli.compose.projects import find_project
+from orchestra.cli.compose.projects import DeployedProject, find_project, template_containers
 from orchestra.cli.flags import parse_duration
 from orchestra.cli.session import Session
 from orchestra.compose.containers import ServiceContainer
+from orchestra.objects.workloads.deleted_pods import find_run
+from orchestra.pb.api_v1_logs_pb2 import DeletedPod
 
 
 async def run_logs(session: Session) -> int:
@@ -31,17 +34,25 @@ async def run_logs(session: Session) -> int:
     )
     if options.index and not containers:
         raise OrchestraError(f"the service {services[0]} has no container number {options.index}")
-    if not containers:
+    kept = await _kept_logs(deployed, services) if not options.index else []
+    if not containers and not kept:
         listing = shlex.join(
             ["orchestra", "logs", "--deleted", "-n", deployed.namespace, *session.cluster_flags]
         )
-        session.warn(f"No containers of the project {deployed.name}. `{listing}` lists the removed ones.")
-    printer = LogPrinter(session, {each.service for each in containers})
+        subject = ", ".join(services) or f"the project {deployed.name}"
+        session.warn(f"No containers of {subject}. `{listing}` lists the removed ones.")
+    printer = LogPrinter(session, {each.service for each in (*containers, *(each for each, _ in kept))})
+    code = 0
+    for container, deleted in kept:
+        try:
+            await ContainerLog(deployed, container, printer, log_range, deleted).print_run()
+        except ApiError as error:
+            printer.warn(container.title, error)
+            code = 1
     if options.follow and log_range.until_ns is None:
         pods = [each.pod for each in containers]
         await LogFollower(deployed, services, printer, log_range, pods, is_printed=is_printed).run()
-        return 0
-    code = 0
+        return code
     for container in containers:
         if not (container.is_running or container.exit_count):
             continue
@@ -52,6 +63,21 @@ async def run_logs(session: Session) -> int:
             printer.warn(container.title, error)
             code = 1
     return code
+
+
+async def _kept_logs(
+    deployed: DeployedProject, services: Collection[str]
+) -> list[tuple[ServiceContainer, DeletedPod]]:
+    """Returns the containers of the ended services without pods, if their nodes have kept the logs."""
+    kept = []
+    for job in await deployed.ended_without_pods(services):
+        found = await deployed.client.deleted_pods(deployed.namespace, controller_uid=job.metadata.uid)
+        for pod in found.pods[:1]:
+            for each in template_containers(job, pod.name):
+                is_asked = not services or each.service in services
+                if is_asked and find_run(pod, each.spec.name, is_previous=False):
+                    kept.append((each, pod))
+    return kept
 
 
 def _parse_tail(text: str) -> int | None:

@@ -22,6 +22,8 @@ from orchestra.compose.conversion.stopping import STOPPED
 from orchestra.compose.loading import DiskReader, load_project
 from orchestra.compose.project import ComposeError, Project
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, POD, STATEFUL_SET, Kind
+from orchestra.objects.workloads.jobs import finished_condition
+from orchestra.objects.workloads.replacements import job_name_of
 from orchestra.pb import apps, batch, core
 
 if TYPE_CHECKING:
@@ -64,7 +66,28 @@ class DeployedProject:
         found: list[Workload] = []
         for kind in WORKLOAD_KINDS:
             found += (await self.client.list(kind, self.namespace, labels=self.selector)).items
-        return [each for each in found if not services or not set(services).isdisjoint(services_of(each))]
+        return [each for each in found if _runs_one_of(each, services)]
+
+    async def ended_without_pods(self, services: Collection[str] = ()) -> list[batch.Job]:
+        """Returns the finished Jobs of these services whose pods are gone, as after a drain."""
+        found = (await self.client.list(JOB, self.namespace, labels=self.selector)).items
+        ended = [job for job in found if finished_condition(job) and _runs_one_of(job, services)]
+        with_pods = set(map(job_name_of, await self.pods())) if ended else set()
+        return [job for job in ended if job.metadata.name not in with_pods]
+
+
+def _runs_one_of(workload: Workload, services: Collection[str]) -> bool:
+    return not services or not set(services).isdisjoint(services_of(workload))
+
+
+def template_containers(workload: Workload, pod_name: str) -> list[ServiceContainer]:
+    """Returns the containers of a workload that has no pod, as if it had one of this name."""
+    template = workload.spec.template
+    pod = core.Pod(spec=template.spec)
+    pod.metadata.name = pod_name
+    pod.metadata.creationTimestamp.CopyFrom(workload.metadata.creationTimestamp)
+    pod.metadata.annotations.update(template.metadata.annotations)
+    return list_containers([pod])
 
 
 def services_of(workload: Workload) -> list[str]:

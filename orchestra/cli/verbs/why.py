@@ -64,7 +64,9 @@ from orchestra.objects.kinds import (
     kind_named,
     kind_of,
 )
+from orchestra.objects.workloads.jobs import finished_condition
 from orchestra.objects.workloads.pod_owners import WORKLOADS
+from orchestra.pb import batch
 from orchestra.pb.insight_v1_pb2 import BAD
 
 # The exit code if a pod gets no node, or another subject is unhealthy. The exit code 1 is for an error or an
@@ -227,7 +229,11 @@ class _SubjectAnswer(NamedTuple):
         """Whether the text says anything about scheduling."""
         if self.placement is None:
             return False
-        if self.placement.fits is False or session.options.node or not self.diagnosis.steps:
+        if session.options.node or not self.diagnosis.steps:
+            return True
+        asked = self.placement.asked
+        # No node would help a Job that has ended.
+        if self.placement.fits is False and not (isinstance(asked, batch.Job) and finished_condition(asked)):
             return True
         is_failing_job = self.subject[0] in (JOB.kind, CRON_JOB.kind) and self.diagnosis.steps[0].state == BAD
         return not (self.is_application or is_failing_job)

@@ -210,6 +210,8 @@ def _of_job(job: batch.Job, pods_per_state: Mapping[int, int]) -> Health:
     if (end := jobs.finished_condition(job)) is not None:
         if end.type == jobs.COMPLETE:
             return Health(IDLE, "Exited" if is_compose_service else "Complete")
+        if end.reason == jobs.INTERRUPTED:
+            return Health(BAD, jobs.INTERRUPTED)
         return Health(BAD, "Exited with an error" if is_compose_service else f"Failed: {end.reason}")
     if job.spec.suspend:
         return Health(IDLE, "Suspended")

@@ -27,6 +27,8 @@ SUSPENDED: Final = "Suspended"
 # These two conditions say that the outcome is decided, although pods may still run.
 SUCCESS_CRITERIA_MET: Final = "SuccessCriteriaMet"
 FAILURE_TARGET: Final = "FailureTarget"
+# The reason for the failure of a Compose service's Job whose pod was deleted while it ran.
+INTERRUPTED: Final = "Interrupted"
 
 
 def true_condition(status: batch.JobStatus, *types: str) -> batch.JobCondition | None:

@@ -280,6 +280,19 @@ async def test_up_gives_a_replaced_container_its_timeout(site, restart):
     await folder.type("compose down -v -t 0")
 
 
+async def test_an_interrupted_service_that_runs_once_is_not_lost_from_view(site):
+    folder = site.project("once", services(slow=service("echo begun; exec sleep 999", restart="no")))
+    await folder.type("compose up -d")
+    await until(lambda: folder.type("compose logs slow"), lambda said: "begun" in said.out)
+    await folder.type("delete pods --all -n once")
+    (row,) = await until(lambda: rows(folder, "-a"), lambda found: "Interrupted" in str(found))
+    assert (row["Service"], row["State"]) == ("slow", "exited")
+    await until(lambda: folder.type("compose logs slow"), lambda said: "slow-1  | begun" in said.out)
+    await folder.type("compose up -d slow")
+    assert [row["State"] for row in await rows(folder, "-a")] == ["running"]
+    await folder.type("compose down -t 0")
+
+
 async def test_an_attached_up_ends_with_the_tests(site):
     done = {"setup": {"condition": "service_completed_successfully"}}
     text = services(

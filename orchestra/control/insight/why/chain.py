@@ -199,6 +199,9 @@ class CauseChain:
         )
         if object_health.state not in _UNHEALTHY:
             return
+        if object_health.status == jobs.INTERRUPTED:
+            service = obj.metadata.labels.get(SERVICE_LABEL, "")
+            step.advice.add(text=f"To run it again, run `orchestra compose up -d {service}` in its folder.")
         if child_kind is None:
             await self._explain_pods(pods[obj.metadata.uid], depth + 1)
             return
@@ -421,7 +424,8 @@ def _workload_text(obj: WorkloadOrCronJob, object_health: health.Health, ready: 
     if isinstance(obj, batch.Job) and object_health.state == pb.BAD:
         end = jobs.finished_condition(obj)
         if end is not None and SERVICE_LABEL in obj.metadata.labels:
-            return "It has exited with an error, and its Compose file's `restart` does not start it again."
+            cause = end.message if end.reason == jobs.INTERRUPTED else "It has exited with an error"
+            return f"{cause}, and its Compose file's `restart` does not start it again."
         if end is not None:
             return f"It has failed. {sentence(end.message or end.reason)}"
     if isinstance(obj, (batch.Job, batch.CronJob)) or object_health.state in (pb.IDLE, pb.LEAVING):

@@ -176,6 +176,12 @@ def test_a_pod_that_cannot_mount_a_volume_is_bad_after_seconds():
         ({"succeeded": 1}, {WELL: 1, IDLE: 1}, WELL, "1 of 1 ready"),
         ({"conditions": [{"type": "Complete", "status": "True"}]}, {}, IDLE, "Exited"),
         ({"conditions": [{"type": "Failed", "status": "True"}]}, {}, BAD, "Exited with an error"),
+        (
+            {"conditions": [{"type": "Failed", "status": "True", "reason": "Interrupted"}]},
+            {},
+            BAD,
+            "Interrupted",
+        ),
     ],
 )
 def test_the_job_of_a_compose_service_reads_like_a_server(status, pods, state, text):

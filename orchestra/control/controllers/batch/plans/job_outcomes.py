@@ -1,6 +1,7 @@
 """Decides whether a Job has succeeded or failed, from the counts of its pods.
 
-The reasons and messages are exactly those of Kubernetes, because programs match them.
+The reasons and messages are exactly those of Kubernetes, because programs match them. Only the Job of a
+Compose service has another one, INTERRUPTED.
 """
 
 from collections.abc import Sequence
@@ -8,8 +9,10 @@ from typing import NamedTuple
 
 from orchestra.control.controllers.batch.plans.job_counts import JobTally
 from orchestra.control.controllers.batch.plans.job_pods import PodVerdict, container_failure_count
+from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads.indexes import Indexes
-from orchestra.objects.workloads.jobs import FAILURE_TARGET, SUCCESS_CRITERIA_MET, true_condition
+from orchestra.objects.workloads.jobs import FAILURE_TARGET, INTERRUPTED, SUCCESS_CRITERIA_MET, true_condition
 from orchestra.pb import batch, core
 
 
@@ -28,7 +31,7 @@ def decide_outcome(
     if existing := true_condition(job.status, FAILURE_TARGET, SUCCESS_CRITERIA_MET):
         return JobOutcome(existing.type, existing.reason, existing.message)
     if failure := _failure(job.spec, tally, active):
-        return JobOutcome(FAILURE_TARGET, *failure)
+        return JobOutcome(FAILURE_TARGET, *(_interruption(job, tally) or failure))
     if success := _success(job.spec, tally, active):
         return JobOutcome(SUCCESS_CRITERIA_MET, *success)
     # The deadline is checked last, so that a Job whose work is done does not fail only because the controller
@@ -36,6 +39,18 @@ def decide_outcome(
     if is_past_deadline:
         return JobOutcome(FAILURE_TARGET, "DeadlineExceeded", "Job was active longer than specified deadline")
     return None
+
+
+def _interruption(job: batch.Job, tally: JobTally) -> tuple[str, str] | None:
+    """Returns the reason and the message if the deletion of a pod has failed a Compose service."""
+    failed = [ending.pod for ending in tally.new_endings if ending.counts_as_failed]
+    if SERVICE_LABEL not in job.metadata.labels or not failed or not all(map(is_deleting, failed)):
+        return None
+    pod = failed[0]
+    cause = next((each for each in pod.status.conditions if each.type == "DisruptionTarget"), None)
+    if cause is not None and cause.reason == "EvictionByEvictionAPI":
+        return INTERRUPTED, f"A drain of node {pod.spec.nodeName}, or another eviction, has interrupted it"
+    return INTERRUPTED, f"Its pod was deleted{f' ({cause.message})' if cause else ''}"
 
 
 def _failure(spec: batch.JobSpec, tally: JobTally, active: Sequence[core.Pod]) -> tuple[str, str] | None:

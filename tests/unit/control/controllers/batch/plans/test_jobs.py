@@ -16,8 +16,10 @@ from orchestra.control.controllers.batch.plans.jobs import plan
 from orchestra.control.controllers.plans.job_tracking import remove_tracking_finalizer
 from orchestra.objects.kinds import CRON_JOB, JOB
 from orchestra.objects.pods.fencing import AT_MOST_ONE
+from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
+from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 from tests.unit.objects.test_jobs import INDEXED, stored
 
 NOW = 6000
@@ -73,6 +75,24 @@ def test_an_interrupted_pod_is_replaced_if_the_job_asks_for_it(cause: str, phase
     step = plan(job, [pod], FailureStreak(), NOW + (10 if pod.status.reason else 0))
     assert (len(step.create), bool(step.status.conditions)) == ((0, True) if cause == "exit" else (1, False))
     assert step.discard == ([pod] if cause == "reboot" else [])
+
+
+@pytest.mark.parametrize(
+    ("labels", "state", "said"),
+    [
+        ({SERVICE_LABEL: "import"}, "Terminating", "Interrupted: A drain of node n2"),
+        ({SERVICE_LABEL: "import"}, "Failed", "BackoffLimitExceeded"),
+        ({}, "Terminating", "BackoffLimitExceeded"),
+    ],
+)
+def test_a_compose_service_that_runs_once_says_what_has_ended_it(labels, state: str, said: str) -> None:
+    job = stored(JOB, backoffLimit=0)
+    job.metadata.labels.update(labels)
+    [pod] = pods_of(job, state)
+    pod.spec.nodeName = "n2"
+    pod.status.conditions.add(type="DisruptionTarget", status="True", reason=EVICTION_API_CAUSE.reason)
+    condition = plan(job, [pod], FailureStreak(), NOW).status.conditions[0]
+    assert f"{condition.reason}: {condition.message}".startswith(said)
 
 
 @pytest.mark.parametrize(("seconds", "is_replaced"), [(5, True), (500, False)])
