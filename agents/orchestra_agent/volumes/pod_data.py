@@ -2,18 +2,23 @@
 
 import asyncio
 import contextlib
+import os
 from functools import partial
 
 from orchestra.aio.actor import actor_of
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.references import needs_folder_records
 from orchestra.objects.volumes.folder_uses import uses_of
+from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.pb import core
+from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mounts import volume_root
+from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes import host_folders
+from orchestra_agent.volumes.persistent_volumes.folder_places import half_restored_folder
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess
 from orchestra_agent.volumes.sources.host_path import provide_host_path
@@ -22,7 +27,10 @@ from orchestra_agent.volumes.sources.host_path import provide_host_path
 class PodData:
     """The checks raise VolumeFailure, NotKnownYet and OSError."""
 
-    def __init__(self, pod: core.Pod, directory: PodDirectory, access: VolumeAccess) -> None:
+    def __init__(
+        self, pod: core.Pod, directory: PodDirectory, access: VolumeAccess, spawner_root: str
+    ) -> None:
+        self._spawner_root = spawner_root
         self._pod = pod
         self._directory = directory
         self._catalog = access.catalog
@@ -66,6 +74,7 @@ class PodData:
     async def check_before_start(self, *, creates_host_paths: bool) -> None:
         """Checks everything. With `creates_host_paths`, a removed hostPath that had no data is created."""
         await self.check_claims()
+        await self._check_whole()
         if self._guard is None and not creates_host_paths:
             return
         async with self.acquiring_host_paths():
@@ -74,6 +83,34 @@ class PodData:
                     path = str(volume_root(volume, self._directory))
                     source = core.HostPathVolumeSource(path=path, type=volume.volumeSource.hostPath.type)
                     await asyncio.to_thread(provide_host_path, source)
+
+    async def _check_whole(self) -> None:
+        """Raises VolumeFailure for a volume that an interrupted restore has left as a mix."""
+        namespace = self._pod.metadata.namespace
+        for volume in self._pod.spec.volumes:
+            claim = volumes.claim_name(self._pod, volume)
+            bound = self._catalog.volume_of(namespace, claim)
+            name = ""
+            if path := host_folders.host_path_of(self._pod, volume, self._catalog):
+                name = await in_daemon_thread(partial(half_restored_folder, path))
+            elif is_persistent(volume) and not (bound and volumes.is_provisioned(bound)):
+                nfs = volume.volumeSource.nfs
+                if await in_daemon_thread(partial(self._is_half_restored, volume)):
+                    name = claim or f"{nfs.server}:{nfs.path}"
+            if name:
+                command = missing_data.restore_command(namespace, name)
+                raise VolumeFailure(
+                    f"{missing_data.WAITS}{name} {IS_HALF_RESTORED}: repeat that restore, or run {command}"
+                )
+
+    def _is_half_restored(self, volume: core.Volume) -> bool:
+        # A CSI volume that no container mounts has no link.
+        if not self._directory.link(volume.name).is_symlink():
+            return False
+        root = volume_root(volume, self._directory)
+        # NFS exports and devices are mounted only in the spawner's mount namespace.
+        prefix = self._spawner_root if root.parent == self._directory.mounts(self._pod) else ""
+        return os.path.lexists(f"{prefix}{root}/{HALF_RESTORED}")
 
     def resume(self, *, is_running: bool) -> None:
         """Registers a pod that an earlier agent has started. `is_running`: it may have processes."""

@@ -111,7 +111,7 @@ class PodVolumes:
         if has_persistent or any(each.volumeSource.HasField("hostPath") for each in pod.spec.volumes):
             from orchestra_agent.volumes import pod_data
 
-            self.data = pod_data.PodData(pod, directory, access)
+            self.data = pod_data.PodData(pod, directory, access, spawner_root)
         self._tokens = tokens
         self._certificates = certificates
         self.pod = pod

@@ -302,6 +302,10 @@ class BackupsService:
             path = f"/{BACKUPS.full_name}/HasVolume"
             return await self._forwarding.unary(path, request.SerializeToString(), context)
         if request.HasField("host_folder"):
+            if request.checks_restore:
+                from orchestra.api.grpc.folder_copies import check_restore
+
+                await check_restore(hub, self.objects, request.host_folder, force=request.force)
             return await self.has_folder(request.host_folder)
         for _ in range(_REPORT_ATTEMPTS):
             volume = await self.objects.get(PERSISTENT_VOLUME, "", request.volume)

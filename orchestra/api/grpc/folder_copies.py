@@ -20,6 +20,7 @@ from orchestra.objects.pods.static_pods import MIRROR
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.backups import IS_MISSING, LACKS_DATA, NEVER_MOUNTED, destination_files
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
+from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.objects.volumes.pauses import MAX_PAUSE, max_pause_seconds
 from orchestra.objects.workloads.replacements import job_name_of, why_needs_force
 from orchestra.pb import core, meta
@@ -133,6 +134,7 @@ async def has_data(hub: "AgentHub", folder: HostFolder) -> HasVolumeResponse:
         displaced=answer.displaced,
         absent_mount=answer.absent_mount,
         moved_to=answer.moved_to,
+        absent_inner_mount=answer.absent_inner_mount,
     )
 
 
@@ -150,6 +152,10 @@ async def save(
     """Runs EXPORT or BACK_UP, and yields like `stream_command`."""
     node, answer = await _look(hub, folder)
     _refuse_displaced(answer)
+    if IS_HALF_RESTORED in answer.missing:
+        raise BadRequest(
+            f"{LACKS_DATA}: {answer.missing}. Run {restore_command(folder.namespace, folder.title)}"
+        )
     if answer.missing and answer.absent_mount:
         raise BadRequest(f"it lacks its data: its disk is not mounted at {answer.absent_mount}. Mount it")
     if answer.missing:
@@ -175,6 +181,7 @@ async def save(
         origins=answer.host_folder.origins,
         mount_point=answer.host_folder.mount_point,
         directory=answer.host_folder.directory,
+        inner_mounts=answer.host_folder.inner_mounts,
     )
     async with contextlib.aclosing(stream_command(hub, node, command, data)) as outputs:
         async for output in outputs:
@@ -182,6 +189,16 @@ async def save(
                 recorded.is_file = output.host_folder.is_file
                 output.host_folder.CopyFrom(recorded)
             yield output
+
+
+async def check_restore(hub: "AgentHub", objects: ObjectStore, folder: HostFolder, *, force: bool) -> None:
+    """Raises what `restore` would raise before it deletes any pod."""
+    for node in (await _nodes_to_hold(hub, objects, folder))[1]:
+        command = _command(CopyCommand.LOOK, folder, node)
+        command.checks_restore = True
+        held = (await run_commands(hub, [(node, command)])).held_pods
+        pods = await _held_pods(objects, node, held.SerializeToString())
+        await _check_deletable(objects, pods, force=force)
 
 
 async def restore(
@@ -197,11 +214,7 @@ async def restore(
 
     The holds end with their streams, so the pods start again whatever interrupts the restore.
     """
-    written = copy.deepcopy(folder)
-    # A node that would only let the namespace read the folder must refuse before any pod is deleted.
-    written.is_read_only = False
-    node, _ = await _look(hub, written)
-    nodes = await _nodes_of_machine(hub, objects, folder, node)
+    node, nodes = await _nodes_to_hold(hub, objects, folder)
     async with contextlib.AsyncExitStack() as stack:
         holds = {each: stream_command(hub, each, _command(CopyCommand.HOLD, folder, each)) for each in nodes}
         pods = []
@@ -250,15 +263,19 @@ async def put_path(
     _refuse_displaced(answer)
     if answer.absent_mount and (answer.missing or answer.is_empty):
         raise BadRequest(f"the disk of {folder.path} is not mounted at {answer.absent_mount}: mount it")
+    if answer.absent_inner_mount:
+        raise BadRequest(f"its disk is not mounted at {answer.absent_inner_mount}: mount it")
     command = _command(CopyCommand.PUT_PATH, folder, node)
     command.path = path
     return stream_command(hub, node, command, data)
 
 
-async def _nodes_of_machine(
-    hub: "AgentHub", objects: ObjectStore, folder: HostFolder, node: str
-) -> list[str]:
-    """Returns the folder's nodes that are on the machine of `node`. A tenant may have listed others."""
+async def _nodes_to_hold(hub: "AgentHub", objects: ObjectStore, folder: HostFolder) -> tuple[str, list[str]]:
+    """Returns the node that restores a folder, and its nodes on that machine. A tenant may list others."""
+    written = copy.deepcopy(folder)
+    # A node that would only let the namespace read the folder must refuse before any pod is deleted.
+    written.is_read_only = False
+    node, _ = await _look(hub, written)
     boot_ids = {}
     for each in folder.nodes:
         with contextlib.suppress(NotFound):
@@ -267,7 +284,7 @@ async def _nodes_of_machine(
     for each in nodes:
         # Fail before any pod is deleted: the pods of an absent agent may still run.
         session_of_node(hub, each)
-    return nodes
+    return node, nodes
 
 
 async def _held_pods(objects: ObjectStore, node: str, message: bytes | CopyResult) -> list[core.Pod]:
@@ -285,7 +302,7 @@ async def _held_pods(objects: ObjectStore, node: str, message: bytes | CopyResul
     return pods
 
 
-async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
+async def _check_deletable(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
     for pod in pods:
         if MIRROR in pod.metadata.annotations:
             raise BadRequest(f"the static pod {name_of(pod)} mounts it: move its manifest away first")
@@ -296,6 +313,10 @@ async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool
         why = why_needs_force(pod, job)
         if why and not force:
             raise BadRequest(why)
+
+
+async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:
+    await _check_deletable(objects, pods, force=force)
     for metadata in (pod.metadata for pod in pods):
         options = meta.DeleteOptions(preconditions=meta.Preconditions(uid=metadata.uid))
         with contextlib.suppress(NotFound, PreconditionFailed):

@@ -10,9 +10,12 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import groupby
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed, Reported
+from orchestra.base.system.mount_tables import mount_point_of, read_mounts
+from orchestra.base.versions import release_of
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control.updates import StartPolicy, Steps, plan_steps
 from orchestra.cli.compose.control.watching import send
@@ -43,12 +46,13 @@ from orchestra.compose.conversion.extension import EXTENSION
 from orchestra.compose.conversion.stopping import STOPPED
 from orchestra.compose.project import Project
 from orchestra.compose.requests import annotation_patch
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import NAMESPACE, ApiObject, kind_of
 from orchestra.objects.network.published_ports import SUSPENDED
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import PREDECESSORS, STOPPED_CONTAINERS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import PROTECTED
+from orchestra.objects.volumes.project_files import namespace_record, origin_of
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -226,7 +230,21 @@ class Update:
         after = await apply_object(self.deployed.client, obj)
         if isinstance(after, Workload) and STOPPED in after.metadata.annotations:
             await workloads.resume(self.deployed, after, keeps_replicas=True)
+        # The masters keep the origin only for a cluster-admin.
+        if isinstance(obj, core.Secret) and isinstance(after, core.Secret) and origin_of(after):
+            await self._confirm_origin(obj)
         return after
+
+    async def _confirm_origin(self, secret: core.Secret) -> None:
+        """Lets a restore return the project's files to their folder."""
+        client = self.deployed.client
+        origin = origin_of(secret)
+        # Earlier masters keep it for anybody, also when the files change.
+        if origin and release_of((await client.version()).version) >= (0, 8):
+            mount_point = mount_point_of(PurePosixPath(origin.folder), read_mounts())
+            record = namespace_record(secret, origin._replace(mount_point=str(mount_point)))
+            patch = {"metadata": {"annotations": record}}
+            await client.patch(NAMESPACE, "", secret.metadata.namespace, patch, "merge")
 
     async def delete_obsolete(self, report: Callable[[Change], None]) -> None:
         """Deletes the objects that the files do not define and no pod uses, such as replaced ConfigMaps."""

@@ -12,7 +12,7 @@ from typing import Final, TypedDict
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
-from orchestra.base.system.portability import file_name_for
+from orchestra.base.system.portability import IS_WINDOWS, file_name_for
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.pods.archives import unpack
 from orchestra.cli.pods.blocking_streams import thread_safe_warn
@@ -173,6 +173,20 @@ def _print_file(archive: _Archive, out: ByteWriter) -> None:
             out.write(data)
 
 
+def rename_exclusively(draft: Path, target: Path) -> None:
+    """Refuses a target that has appeared during the download."""
+    try:
+        # Elsewhere than on Windows, a rename replaces its target.
+        if not IS_WINDOWS:
+            if draft.is_dir() and not draft.is_symlink():
+                target.mkdir()
+            else:
+                target.touch(exist_ok=False)
+        draft.rename(target)
+    except FileExistsError:
+        raise OrchestraError(f"{target} exists by now: name another --output") from None
+
+
 async def _download(session: Session, selection: _Selection, output: str) -> None:
     target = None if output == "-" else _local_target(selection, output)
     chunks = session.client.backups.read(**selection)
@@ -192,5 +206,5 @@ async def _download(session: Session, selection: _Selection, output: str) -> Non
             pass
         if not os.path.lexists(draft):
             raise OrchestraError("that is neither a file nor a folder")
-        draft.rename(target)
+        rename_exclusively(draft, target)
     session.print_line(printable(f"Saved {os.fsencode(target).decode(errors='backslashreplace')}"))

@@ -86,9 +86,14 @@ class BackupCalls:
         """Like `run_restic`, for the volume or the host folder in the call's first message."""
         return self._volume_call("RunRestic", target, chunks)
 
-    async def has_folder(self, folder: HostFolder) -> pb.HasVolumeResponse:
-        """Like `has_volume`, for a host folder as a backup has recorded it."""
-        request = pb.HasVolumeRequest(host_folder=folder)
+    async def has_folder(
+        self, folder: HostFolder, *, checks_restore: bool = False, force: bool = False
+    ) -> pb.HasVolumeResponse:
+        """Like `has_volume`, for a host folder as a backup has recorded it.
+
+        With `checks_restore`, it raises what `put_folder` with this `force` would raise before any change.
+        """
+        request = pb.HasVolumeRequest(host_folder=folder, checks_restore=checks_restore, force=force)
         answer: pb.HasVolumeResponse = await self._connection.unary(
             lambda endpoint: _backups(endpoint).HasVolume, request, write=False, timeout=None
         )

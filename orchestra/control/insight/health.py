@@ -39,6 +39,7 @@ from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.volumes.copies import Copies, read_copies, title
+from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.objects.workloads import jobs
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.objects.workloads.scale_to_zero import waking_replicas
@@ -109,6 +110,9 @@ def of_pod(pod: core.Pod, now_ns: int) -> Health:
     if status == STOPPED_REASON:
         # The node has yet to start it.
         return Health(BUSY, status)
+    statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
+    if any(IS_HALF_RESTORED in each.state.waiting.message for each in statuses):
+        return Health(BAD, "HalfRestored")
     # A status such as "Init:1/2" shows normal progress.
     if status not in _STARTING and not status.removeprefix("Init:")[:1].isdecimal():
         return Health(BAD, status)

@@ -74,6 +74,7 @@ def plan_folder(
         # Another machine has other disks.
         target.mount_point = saved.mount_point
         target.directory = saved.directory
+        target.inner_mounts.extend(saved.inner_mounts)
     lost = {node for each in (saved, old) if existing.isdisjoint(each.nodes) for node in each.nodes}
     return FolderPlan(target, sorted({saved.path, old.path} - {path}), sorted(lost))
 

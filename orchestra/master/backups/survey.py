@@ -3,10 +3,11 @@
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, closing, suppress
-from pathlib import Path, PurePath
+from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.mount_tables import mount_point_of, read_mounts
 from orchestra.master.backups import plan
 from orchestra.master.backups.destinations import BackupDestination, LocalFolder
 from orchestra.master.backups.job import BackupJob
@@ -36,15 +37,15 @@ def locate(job: BackupJob, ledger: Ledger) -> Destination:
     newest = plan.Backup(ledger.backups[-1].taken if ledger.backups else 0, job.backup.series)
     has_newest = os.path.exists(job.location / newest.name)
     folder = Path(os.path.realpath(job.location))
-    mounted = _read_mounts("/proc/self/mounts")
-    mount_point = mounts.mount_point_of(folder, mounted)
+    mounted = read_mounts()
+    mount_point = mount_point_of(folder, mounted)
     found.mount_point = str(mount_point)
     found.file_system = mounted.get(mount_point, "")
-    found.shares_disk_with_store = mount_point == mounts.mount_point_of(job.file.resolve(), mounted)
+    found.shares_disk_with_store = mount_point == mount_point_of(job.file.resolve(), mounted)
     before = ledger.destination
     is_unchanged = (before.location, before.mount_point) == (found.location, found.mount_point)
     found.is_accepted = job.request.accepts_destination or (before.is_accepted and is_unchanged)
-    planned = mounts.mount_point_of(folder, _read_mounts("/etc/fstab"))
+    planned = mount_point_of(folder, read_mounts("/etc/fstab"))
     if found.is_accepted:
         return found
     if mount_point in planned.parents:
@@ -57,13 +58,6 @@ def locate(job: BackupJob, ledger: Ledger) -> Destination:
         f"{missing} is not mounted on master {job.master} (`orchestra backup now --accept-destination` "
         "uses the disk beneath it)"
     )
-
-
-def _read_mounts(path: str) -> dict[PurePath, str]:
-    try:
-        return mounts.parse_mounts(Path(path).read_text(errors="replace"))
-    except (FileNotFoundError, PermissionError):
-        return {}
 
 
 def expects_backups(job: BackupJob) -> bool:

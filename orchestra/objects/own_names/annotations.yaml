@@ -979,6 +979,12 @@ sections:
         The machine and the folder to which a restore returns those files. It is removed when anybody but a
         `cluster-admin` writes the Secret.
       see: how-to/restoring.md#compose-files
+    compose-folder.orchestra.dev/:
+      suffix: HASH
+      where: annotation of a Namespace
+      by: "`orchestra compose`"
+      means: The same folder, with its mount point. A restore writes there only if both annotations agree.
+      see: how-to/restoring.md#compose-files
     orchestra.dev/compose-data:
       where: label of a PersistentVolumeClaim or ConfigMap
       by: "`orchestra compose`"

@@ -15,6 +15,8 @@ _SYSTEM_PATH: Final = re.compile(
     r"|(etc|opt)/orchestra|var/lib/orchestra(-agent|-restore)?)(/.*)?"
 )
 _KUBELET_FOLDER: Final = "/var/lib/kubelet"
+# In an agent's messages on a folder or on mounted storage.
+IS_HALF_RESTORED: Final = "has a mix of old and new files from an interrupted restore"
 
 
 def normalized(path: str) -> str:

@@ -1,5 +1,11 @@
-"""The Secret in which a Compose project keeps its files, such as compose.yaml and .env, for backups."""
+"""The Secret in which a Compose project keeps its files, such as compose.yaml and .env, for backups.
 
+A restore writes them with an administrator's rights, so it needs two records of their folder. That on the
+Secret lasts only until somebody else changes the files, but masters of 0.7.0 have stored it for anybody. That
+on the Namespace was never within a tenant's reach.
+"""
+
+import hashlib
 import json
 import posixpath
 from collections.abc import Iterable, Sequence
@@ -15,6 +21,8 @@ from orchestra.pb.copies_v1_pb2 import SmallFile
 
 FILES_LABEL: Final = "orchestra.dev/compose-files"
 _INDEX_KEY: Final = "index.json"
+# The prefix of the Namespace's annotations, each with a `FilesOrigin` as JSON.
+_FOLDER_PREFIX: Final = "compose-folder.orchestra.dev/"
 
 
 class FilesOrigin(NamedTuple):
@@ -24,6 +32,8 @@ class FilesOrigin(NamedTuple):
     # The name of a node, or else the host name of a machine that is none.
     machine: str
     is_node: bool
+    # That of the folder's disk. Only the Namespace's record has it.
+    mount_point: str = ""
 
 
 def store_files(secret: core.Secret, files: Sequence[SmallFile], origin: FilesOrigin | None) -> None:
@@ -60,7 +70,7 @@ def files_in(secret: core.Secret) -> list[SmallFile]:
 def is_harmless_place(path: str) -> bool:
     """Whether no program of a machine acts on a new file at this absolute path.
 
-    Masters of 0.7.0 have stored anybody's COMPOSE_FILES_ORIGIN.
+    During an upgrade, a master of 0.7.0 lets anybody change the files of a confirmed origin.
     """
     *folders, name = path.split("/")
     is_hidden = any(each.startswith(".") for each in folders) or (name.startswith(".") and ".env" not in name)
@@ -69,11 +79,32 @@ def is_harmless_place(path: str) -> bool:
 
 
 def origin_of(secret: core.Secret) -> FilesOrigin | None:
+    return _decoded(secret.metadata.annotations.get(COMPOSE_FILES_ORIGIN, ""))
+
+
+def namespace_record(secret: core.Secret, origin: FilesOrigin) -> dict[str, str]:
+    """Returns the annotation with which a Namespace confirms the origin of one of its Secrets."""
+    return {_record_key(secret): json.dumps(origin._asdict())}
+
+
+def confirmed_origin(secret: core.Secret, namespace: core.Namespace) -> FilesOrigin | None:
+    """Returns where a restore may write the Secret's files."""
+    confirmed = _decoded(namespace.metadata.annotations.get(_record_key(secret), ""))
+    return confirmed if confirmed and confirmed._replace(mount_point="") == origin_of(secret) else None
+
+
+def _record_key(secret: core.Secret) -> str:
+    # A Secret's name may be too long for a key.
+    return _FOLDER_PREFIX + hashlib.sha256(secret.metadata.name.encode()).hexdigest()[:32]
+
+
+def _decoded(text: str) -> FilesOrigin | None:
     try:
-        origin = FilesOrigin(**json.loads(secret.metadata.annotations.get(COMPOSE_FILES_ORIGIN, "")))
+        origin = FilesOrigin(**json.loads(text))
     except (ValueError, TypeError, RecursionError):
         return None
-    return origin if isinstance(origin.folder, str) and isinstance(origin.machine, str) else None
+    is_valid = all(isinstance(each, str) for each in (origin.folder, origin.machine, origin.mount_point))
+    return origin if is_valid else None
 
 
 def projects_without_files(pods: Iterable[core.Pod], secrets: Iterable[core.Secret]) -> list[str]:

@@ -4,6 +4,7 @@ import asyncio
 import os
 
 from orchestra.objects.kinds import POD
+from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from tests.conformance.claims import claim, volume
 from tests.conformance.place import pod, shell
 from tests.integration.backups.restic_clusters import PASSWORD, site_of
@@ -99,6 +100,22 @@ async def test_all_that_applications_write_is_saved_and_shared_storage_is_restor
         await site.type(f"{restore.replace('-volumes', '-namespace')} {name}")
         assert [each.read_text() for each in notes] == ["newer"] * 3
         assert await settled() == before
+
+        assert "volume/data" in await site.type(f"backup restore db note -n {name}", code=1)
+        assert notes[2].read_text() == "newer"
+        await site.type(f"backup restore volume/data note -n {name}")
+        assert len(notes[2].read_text()) == 2000
+        notes[2].write_text("newer")
+
+        # Restores were killed.
+        for each in (nas, disks / "volumes/disk"):
+            (each / HALF_RESTORED).mkdir()
+        await site.type(f"scale deployment nightly --replicas 1 -n {name}")
+        await site.type(f"delete pods -l app=db -n {name}")
+        await until(
+            lambda: site.client.list(POD, name), lambda pods: str(pods).count("mix of old and new") == 2
+        )
+        await site.type(f"scale deployment nightly --replicas 0 -n {name}")
 
         await site.type(f"{restore} {home} data shared -n {name}")
         assert [len(each.read_text()) for each in notes] == [2000] * 3

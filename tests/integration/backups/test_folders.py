@@ -10,8 +10,10 @@ import pytest
 import pytest_asyncio
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.kinds import POD
+from orchestra.objects.kinds import POD, SECRET
+from orchestra.objects.volumes.project_files import origin_of, store_files
 from orchestra.pb.backups_v1_pb2 import VolumeInput
+from orchestra.pb.copies_v1_pb2 import SmallFile
 from tests.integration.backups import restic_clusters
 from tests.integration.compose.site import open_site
 from tests.needs import needs, needs_root
@@ -270,3 +272,49 @@ async def test_a_folder_that_is_unmounted_hidden_or_moved_is_neither_saved_nor_r
     said = await moved.type(f"snapshot restore-namespace {file} notes")
     assert f"volume start-empty {notes.path}/cache" in said.err
     await moved.type("delete namespace notes")
+
+
+async def test_compose_files_return_only_to_a_confirmed_folder_on_its_disk(site, tmp_path):
+    disk, point, file = tmp_path / "disk", site.root / "usb", tmp_path / "backup"
+    disk.mkdir()
+    point.mkdir()
+    text = NOTES.replace('"./disk/docs:/docs", "./cache:/cache"', '"db:/db"') + "volumes: {db: {}}"
+    restore = f"snapshot restore-volumes {file} -n shop"
+    with mounted(disk, point):
+        shop = site.project("usb/shop", text, {})
+        await shop.type("compose up -d")
+        await shop.type(f"snapshot save {file} --volumes")
+    elsewhere = site.project("elsewhere", "", {})
+    assert f"not mounted at {point}" in (await elsewhere.type(restore, code=1)).err
+    assert not os.listdir(point)
+    with mounted(disk, point):
+        shutil.rmtree(shop.path)
+        await elsewhere.type(restore)
+        assert (shop.path / "compose.yaml").read_text() == text.lstrip()
+
+    # A master of 0.7.0 has stored this for any user.
+    secret = await site.client.get(SECRET, "shop", "shop-compose-files")
+    planted = origin_of(secret)._replace(folder=str(elsewhere.path))
+    store_files(secret, [SmallFile(path="compose.override.yaml")], planted)
+    await site.client.update(secret)
+    assert "files FOLDER" in (await elsewhere.type(restore)).err
+    assert os.listdir(elsewhere.path) == ["compose.yaml"]
+    await elsewhere.type("delete namespace shop")
+
+
+@pytest.mark.exhaustive
+async def test_a_full_copy_restores_a_disk_inside_its_folder(site, tmp_path):
+    media = site.project("media", NOTES, {"disk/docs/a": "saved", "disk/docs/ext/.keep": "", "cache/a": ""})
+    disk, docs, file = tmp_path / "disk", media.path / "disk/docs", tmp_path / "backup"
+    disk.mkdir()
+    (disk / "b").write_text("saved")
+    with mounted(disk, docs / "ext"):
+        await media.type("compose up -d")
+        await media.type(f"snapshot save {file} --volumes")
+        for each in (docs / "a", disk / "b"):
+            each.write_text("newer")
+        await media.type(f"snapshot restore-namespace {file} media --overwrite")
+        assert [each.read_text() for each in (docs / "a", disk / "b")] == ["saved"] * 2
+        assert [each.read_text() for each in docs.rglob(".before-restore-*/*")] == ["newer"] * 2
+        assert not list(docs.rglob(".orchestra-*"))
+        await media.type("delete namespace media")

@@ -7,8 +7,12 @@ import shutil
 import pytest
 import pytest_asyncio
 
+from orchestra.master.backups.recovery.locks import locked
+from orchestra.master.backups.restoring.history import SourceName
 from orchestra.objects.kinds import POD
+from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from tests.integration.backups.restic_clusters import PASSWORD
+from tests.integration.backups.test_folders import mounted
 from tests.integration.compose.site import open_site
 from tests.needs import needs, needs_root
 from tests.waiting import until
@@ -174,6 +178,52 @@ async def test_a_restore_does_not_guess_between_a_fresh_database_and_the_old_one
     await wiki.type("backup now")
     await wiki.type((await offers("backup restore wiki rows"))[2])
     assert (await wiki.type("backup restore wiki rows --output -")).out == ""
+
+
+async def test_a_folder_with_a_second_disk_is_restored_with_all_of_its_application_or_not_at_all(
+    site, tmp_path
+):
+    text = WIKI.replace('"pg:/data"', '"./data:/data", "./files:/files"').replace(
+        "backup-command", "backup-exclude"
+    )
+    media = site.project("media", text, {"data/a": "saved", "files/a": "saved"})
+    disk, point = tmp_path / "disk", media.path / "files/ext"
+    disk.mkdir()
+    point.mkdir()
+    files = [media.path / "data/a", media.path / "files/a", disk / "a"]
+    with mounted(disk, point):
+        media.write("files/ext/a", "saved")
+        await media.type("compose up -d")
+        await enable(media, tmp_path)
+    for each in files:
+        each.write_text("newer")
+    for path in ("", "ext/a"):
+        assert f"not mounted at {point}" in (await media.type(f"backup restore media {path}", code=1)).err
+    assert ([each.read_text() for each in files], os.listdir(point)) == (["newer"] * 3, [])
+
+    with mounted(disk, point):
+        await media.type("backup restore media ext/a")
+        assert [each.read_text() for each in files] == ["newer", "newer", "saved"]
+        (disk / "a").write_text("newer")
+        # A restore was killed.
+        (media.path / "files" / HALF_RESTORED).mkdir()
+        await media.type("delete pod db-0 -n media")
+        await until(site.client.summary, lambda summary: "HalfRestored" in str(summary.problems))
+        assert "repeat that restore" in (await media.type("why statefulset/db -n media")).out
+        assert "mix of old and new" in (await media.type("backup restore media ext/a", code=1)).err
+        (lock,) = site.cluster.data_dir.glob("*/restore-downloads.lock")
+        sources = [
+            it
+            for it in (await site.client.backups.report(with_sources=True)).sources
+            if it.title == "./files"
+        ]
+        with locked(lock, {SourceName("media", each.name): "" for each in sources}):
+            assert "is running: wait" in (await media.type("backup restore media", code=1)).err
+        await media.type("backup restore media")
+        assert [each.read_text() for each in files] == ["saved"] * 3
+        await media.type("compose up -d")
+        await media.type("backup disable")
+        await media.type("delete namespace media")
 
 
 async def test_a_backup_names_each_source_that_it_counts_as_missing(site, tmp_path):

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import os
-import re
 import stat
 from pathlib import Path
 from typing import Final
@@ -14,7 +13,7 @@ from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
 from orchestra.base.system.missing_files import create_if_missing
 from orchestra.objects.findings.missing_data import WAS_MOVED_IN_USE
 from orchestra.objects.volumes import folder_records
-from orchestra.objects.volumes.host_paths import can_hold_data, is_within, normalized
+from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED, can_hold_data, is_within, normalized
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder, SmallFile
 from orchestra_agent.node.pressure import disk_thresholds
@@ -24,7 +23,8 @@ from orchestra_agent.pods.context import WorkerContext
 from orchestra_agent.runtime.spawner.linux import mountinfo, process_tags
 from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
-from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX, work_folder_of
+from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED, WORK_SUFFIX, work_folder_of
+from orchestra_agent.volumes.copier.inner_mounts import InnerMounts
 from orchestra_agent.volumes.copier.live.measuring import measure
 from orchestra_agent.volumes.persistent_volumes import folder_places
 from orchestra_agent.volumes.persistent_volumes.folder_contents import directory_at, search_contents
@@ -34,11 +34,6 @@ from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recor
 _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_UP)
 # These are hidden from containers, but are the user's data.
 _NO_STATE: Final = (".ssh", ".kube")
-_REMOTE_FILE_SYSTEMS: Final = re.compile(
-    r"nfs\d?|cifs|smb\d?|ceph|afs|lustre|gfs2|ocfs2|beegfs"
-    # Most FUSE file systems are clients, such as sshfs and rclone. These few serve local disks.
-    r"|fuse(?!blk|\.(mergerfs|bindfs|gocryptfs|shfs|fuse-overlayfs)$).*"
-)
 
 
 async def run_command(call: StreamCall, command: CopyCommand, context: WorkerContext) -> None:
@@ -54,6 +49,8 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
                 result = await asyncio.to_thread(folder.look, command)
                 if result.host_folder.path:
                     result.displaced = await folder.why_displaced() or result.displaced
+                if command.checks_restore:
+                    result.held_pods.CopyFrom(await folder.check_restore())
             case CopyCommand.HOLD:
                 await folder.hold(call)
             case CopyCommand.MARK_RESTORED:
@@ -126,12 +123,21 @@ class _Folder:
                 command.excludes.extend(self._state)
                 result = measure(self._real, command)
             mount = mountinfo.mount_of(str(self._nearest_existing()))
-            result.is_remote = mount is not None and bool(_REMOTE_FILE_SYSTEMS.fullmatch(mount.type))
+            inner = self._inner_mounts()
+            result.is_remote = any(map(folder_places.is_remote, (mount, *inner.saved.values())))
             result.kept = os.path.exists(self._real)
             result.is_empty = not result.kept or is_empty(self._real)
             result.host_folder.path = self._folder.path
             result.missing = self._why_missing()
             self._locate(result)
+            present = [mountinfo.printable(str(each)) for each in inner.saved]
+            result.host_folder.inner_mounts.extend(present)
+            absent = (
+                it
+                for it in self._folder.inner_mounts
+                if it not in present and not inner.is_excluded(Path(it))
+            )
+            result.absent_inner_mount = next((f"{self._folder.path}/{each}" for each in absent), "")
         if result.kept:
             for parent in Path(self._folder.path).parents:
                 status = parent.stat()
@@ -142,6 +148,9 @@ class _Folder:
         if origin := self._records.origin(self._real):
             result.host_folder.origins.append(origin)
         return result
+
+    def _inner_mounts(self) -> InnerMounts:
+        return InnerMounts(Path(self._real), [*self._folder.excludes, *self._state])
 
     def _locate(self, result: CopyResult) -> None:
         """Adds where the folder is, and where its data may be instead."""
@@ -170,6 +179,8 @@ class _Folder:
         return f"{found.path} {found.why}" if found and not found.is_deleted else ""
 
     def _why_missing(self) -> str:
+        if os.path.lexists(f"{self._real}/{HALF_RESTORED}"):
+            return f"{self._folder.path} {IS_HALF_RESTORED}"
         for record in filter(None, map(folder_records.decode, self._folder.records)):
             real = os.path.realpath(record.path)
             # A tenant may have written the record.
@@ -192,19 +203,24 @@ class _Folder:
             lambda: [pod for pod, of_pod in mounts if any(each.uses(self._real) for each in of_pod)]
         )
 
+    async def check_restore(self) -> HeldPods:
+        """Returns the pods that must stop for a restore. Raises: OrchestraError if it cannot succeed."""
+        await asyncio.to_thread(self._check_replaceable)
+        held = HeldPods()
+        for pod in await self._users():
+            held.pods.add(namespace=pod.metadata.namespace, name=pod.metadata.name, uid=pod.metadata.uid)
+        if held.pods:
+            await asyncio.to_thread(self._check_room)
+        return held
+
     async def hold(self, call: StreamCall) -> None:
         """Keeps new pods from the folder, until the master closes the stream."""
         catalog = self._context.volumes
-        await asyncio.to_thread(self._check_replaceable)
         if any(is_within(self._real, each) or is_within(each, self._real) for each in catalog.held_folders):
             raise OrchestraError(f"another restore uses {self._folder.path}")
         catalog.held_folders.add(self._real)
         try:
-            held = HeldPods()
-            for pod in await self._users():
-                held.pods.add(namespace=pod.metadata.namespace, name=pod.metadata.name, uid=pod.metadata.uid)
-            if held.pods:
-                await asyncio.to_thread(self._check_room)
+            held = await self.check_restore()
             await call.send(data=held.SerializeToString())
             await catalog.wait_for(lambda: all(pod.uid not in catalog.host_path_users for pod in held.pods))
             await call.send(data=b"stopped")
@@ -217,9 +233,11 @@ class _Folder:
         has_master = any(os.path.exists(f"{self._real}{each}/master.keys") for each in self._state)
         if has_master or is_within(self._data_dir, self._real):
             raise OrchestraError(f"{refusal}: it has the data directory of an agent or a master")
-        for point in mounts_below(Path(self._real)):
-            if point != self._real or self._folder.is_file:
-                raise OrchestraError(f"{refusal} while something is mounted at {mountinfo.printable(point)}")
+        if self._folder.is_file and mounts_below(Path(self._real)):
+            raise OrchestraError(f"{refusal} while something is mounted there: unmount it")
+        disk = self._nearest_existing()
+        if os.statvfs(disk).f_flag & os.ST_RDONLY:
+            raise OrchestraError(f"{refusal}: its disk is mounted read-only")
 
     def _check_room(self) -> None:
         """Refuses a restore before pods are stopped for it. Only the copier can count without the holes."""
@@ -228,6 +246,8 @@ class _Folder:
             return
         disk = self._nearest_existing()
         free = DiskBudget(disk, disk_thresholds(disk, self._context.settings.eviction)).remaining()[0]
+        inner = self._inner_mounts()
+        free += sum(DiskBudget(Path(self._real, each)).remaining()[0] for each in inner.writable())
         if self._folder.size > free:
             raise OrchestraError(
                 f"it needs {format_mebibytes(self._folder.size)}, and its disk can spare "
@@ -265,14 +285,16 @@ class _Folder:
         if self._real not in self._context.volumes.held_folders or await self._users():
             raise OrchestraError(f"pods may still use {self._folder.path}: try again")
         existing = await asyncio.to_thread(self._nearest_existing)
-        work = await asyncio.to_thread(work_folder_of, Path(self._real))
-        async with recorded(self._context.settings.data_dir, work):
-            try:
-                return await self._run_copier(call, command, str(existing))
-            finally:
+        inner = await asyncio.to_thread(InnerMounts, Path(self._real), [*command.excludes, *self._state])
+        works = [Path(self._real, each, WORK_SUFFIX) for each in await asyncio.to_thread(inner.writable)]
+        works.append(await asyncio.to_thread(work_folder_of, Path(self._real)))
+        async with contextlib.AsyncExitStack() as stack:
+            for work in works:
+                await stack.enter_async_context(recorded(self._context.settings.data_dir, work))
                 # Only restic can continue an interrupted restore.
                 if command.verb == CopyCommand.IMPORT:
-                    await asyncio.to_thread(remove_tree, work)
+                    stack.push_async_callback(asyncio.to_thread, remove_tree, work)
+            return await self._run_copier(call, command, str(existing))
 
     async def _run_copier(self, call: StreamCall, command: CopyCommand, written: str) -> CopyResult:
         """`written` is a path on the disk to which the copier writes."""

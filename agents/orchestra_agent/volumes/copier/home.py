@@ -37,7 +37,7 @@ from orchestra.objects.volumes.copies import COPY_FOLDER, RESTORED_FOLDER, SNAPS
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, MOUNT_FOLDER
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
-from orchestra_agent.volumes.copier.kept_files import carry_over
+from orchestra_agent.volumes.copier.kept_files import carry_over, excluded_in
 from orchestra_agent.volumes.copier.tree import opened, sync_directory
 
 _VALID_FOLDER_NAME: Final = re.compile(
@@ -142,7 +142,7 @@ class VolumeHome:
         file = self._excludes_file(data)
         if file.exists():
             # What cannot be moved is still in the snapshot.
-            carry_over(old, data, file.read_bytes().decode().split("\n"))
+            carry_over(old, data, excluded_in(old, file.read_bytes().decode().split("\n")))
             file.unlink()
 
     def move(self, source: str, target: str) -> None:

@@ -1,35 +1,41 @@
 """Saves and replaces a host folder or a pod's mount, whose real path is the command's `source`.
 
-A restore writes beside the folder, and then renames. A mount point cannot be renamed, so there it writes
-inside, and moves the entries. Meanwhile the agent lets no pod write in the folder or above it.
+A restore writes beside the folder, and then renames. A folder that is or has a mount point cannot be renamed,
+so there it writes inside, on each disk. Meanwhile the agent lets no pod write in the folder or above it.
 """
 
 import contextlib
-import itertools
 import os
 import stat
-import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.disk_space import DiskBudget
 from orchestra.objects.volumes.copies import STAGING_FOLDER
+from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HostFolder
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX, stem_of, work_folder_of
+from orchestra_agent.runtime.spawner.linux.mountinfo import printable
+from orchestra_agent.volumes.copier.folder_names import (
+    HALF_RESTORED,
+    OWN_FILES,
+    WORK_SUFFIX,
+    aside_path,
+    stem_of,
+    work_folder_of,
+)
 from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.kept_files import carry_over
+from orchestra_agent.volumes.copier.in_place import Replacement, folder_in, replace_entries
+from orchestra_agent.volumes.copier.inner_mounts import InnerMounts
+from orchestra_agent.volumes.copier.kept_files import carry_over, excluded_in
 from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.receiver import receive_tree
 from orchestra_agent.volumes.copier.resuming import LastRestore
 from orchestra_agent.volumes.copier.sender import send_tree
-from orchestra_agent.volumes.copier.tree import handle_of, opened, sync_directory
-
-# What restores leave in a mount point, and unfinished ones beside any folder.
-_OWN_FILES: Final = (f"*{WORK_SUFFIX}", f"/{ASIDE_INFIX}*")
+from orchestra_agent.volumes.copier.transfer import transfer_locally
+from orchestra_agent.volumes.copier.tree import handle_of, opened, shown_path, sync_directory
 
 
 def run_command(
@@ -39,12 +45,14 @@ def run_command(
     if command.verb in (CopyCommand.IMPORT, CopyCommand.RECOVER):
         return _restore(command, home, frames, thresholds)
     path = Path(command.source)
+    if os.path.lexists(path / HALF_RESTORED):
+        raise OrchestraError(f"it {IS_HALF_RESTORED}: restore all of it again")
     if command.verb == CopyCommand.PUT_PATH:
         from orchestra_agent.volumes.copier.single_path import put_path
 
         with _pinned(path) as root:
-            return put_path(root, command.path, frames, DiskBudget(root, thresholds))
-    policy = replace(policy, excludes=[*policy.excludes, *_OWN_FILES])
+            return put_path(root, command.path, frames, thresholds)
+    policy = replace(policy, excludes=[*policy.excludes, *OWN_FILES])
     with _pinned(path) as pinned:
         mode = pinned.stat().st_mode
     if not stat.S_ISDIR(mode) and not stat.S_ISREG(mode):
@@ -81,32 +89,58 @@ def _restore(command: CopyCommand, home: Path, frames: FrameStream, thresholds: 
     _make_parents(path, command.host_folder.parents)
     # A driver may link to its folder instead of mounting it, and that must not be renamed either.
     work = path / WORK_SUFFIX if command.HasField("mount") else work_folder_of(path)
-    if command.verb != CopyCommand.RECOVER or not _is_private_folder(work):
-        remove_tree(work)
-        # This fails if a pod has left a symbolic link there.
-        work.mkdir(mode=0o700)
-    budget = DiskBudget(work, thresholds)
-    install = _replace_entries if work.parent == path else _replace
+    mounts = InnerMounts(path, command.excludes)
+    # By the path of a disk in the folder: its work folder.
+    works = {each: path / each / WORK_SUFFIX for each in mounts.writable()} | {Path(): work}
+    for each in works.values():
+        if command.verb != CopyCommand.RECOVER or not _is_private_folder(each):
+            remove_tree(each)
+            # This fails if a pod has left a symbolic link there.
+            each.mkdir(mode=0o700)
     result = CopyResult()
     if command.verb == CopyCommand.RECOVER:
         from orchestra_agent.volumes.copier import restic
 
         last = LastRestore(path, home / STAGING_FOLDER)
-        with restic.recovered(work, frames, budget, result, last) as restored:
-            aside = install(path, restored)
+        fetched = restic.recovered_on_disks(works, mounts.all, frames, thresholds, result, last)
     else:
-        restored = work / "draft"
-        restored.mkdir(mode=0o700)
-        receive_tree(frames.replaying(), restored, work / "hashes", budget)
-        aside = install(path, _only_file(restored) if command.host_folder.is_file else restored)
-    if aside.is_dir() and path.is_dir():
-        left_behind = carry_over(aside, path, command.excludes)
-        result.unreadable = "; ".join(filter(None, (result.unreadable, left_behind)))
-    if aside.is_dir() and not any(aside.iterdir()):
-        aside.rmdir()
-    sync_directory(work.parent)
-    result.set_aside = str(aside) if aside.exists() else ""
+        fetched = _imported(works, frames, thresholds, is_file=command.host_folder.is_file)
+    with fetched as restored:
+        if work.parent == path:
+            done = _replace_in_place(path, restored, mounts, command)
+        else:
+            done = _replace(path, restored[Path()], command.excludes)
+    result.unreadable = "; ".join(filter(None, (result.unreadable, *done.problems)))
+    result.set_aside = " and ".join(printable(str(each)) for each in done.set_aside)
     return result
+
+
+@contextlib.contextmanager
+def _imported(
+    works: Mapping[Path, Path], frames: FrameStream, thresholds: Sequence[int], *, is_file: bool
+) -> Iterator[dict[Path, Path]]:
+    """Like `restic.recovered_on_disks`. A full copy is one stream, so all of it passes the folder's disk."""
+    work = works[Path()]
+    draft = work / "draft"
+    draft.mkdir(mode=0o700)
+    receive_tree(frames.replaying(), draft, work / "hashes", DiskBudget(work, thresholds))
+    restored = {Path(): _only_file(draft) if is_file else draft}
+    for disk in works:
+        source = folder_in(draft, disk)
+        if source and disk.name:
+            restored[disk] = _move_to_disk(source, works[disk])
+    yield restored
+
+
+def _move_to_disk(source: Path, work: Path) -> Path:
+    draft = work / "draft"
+    draft.mkdir(mode=0o700)
+    transfer_locally(
+        lambda frames: send_tree(frames, source, work / "source-hashes", CopyPolicy()),
+        lambda frames: frames.send(end=receive_tree(frames, draft, work / "hashes", DiskBudget(work))),
+    )
+    remove_tree(source)
+    return draft
 
 
 def _is_private_folder(path: Path) -> bool:
@@ -141,39 +175,37 @@ def _only_file(folder: Path) -> Path:
     return entries[0]
 
 
-def _aside_path(folder: Path, name: str) -> Path:
-    stem = name + ASIDE_INFIX + time.strftime("%Y%m%d-%H%M%S")
-    candidates = (folder / (f"{stem}-{number}" if number else stem) for number in itertools.count())
-    return next(each for each in candidates if not os.path.lexists(each))
-
-
-def _replace(path: Path, restored: Path) -> Path:
-    """Returns where any old content now is."""
-    aside = _aside_path(path.parent, stem_of(path))
-    _rename_all([(path, aside), (restored, path)] if path.exists() else [(restored, path)])
-    return aside
-
-
-def _replace_entries(path: Path, restored: Path) -> Path:
-    """Like `_replace`, for a mount point."""
-    status = restored.stat()
-    old = [each for each in path.iterdir() if not each.name.startswith((WORK_SUFFIX, ASIDE_INFIX))]
-    aside = _aside_path(path, "")
-    aside.mkdir(mode=0o700)
-    _rename_all(
-        [(each, aside / each.name) for each in old]
-        + [(each, path / each.name) for each in restored.iterdir()]
-    )
-    os.chown(path, status.st_uid, status.st_gid)
-    path.chmod(stat.S_IMODE(status.st_mode))
-    sync_directory(aside)
-    return aside
-
-
-def _rename_all(renames: Sequence[tuple[Path, Path]]) -> None:
-    """If one rename fails, the earlier ones are undone."""
+def _replace(path: Path, restored: Path, excludes: Sequence[str]) -> Replacement:
+    # The search may be long. After the renames, an interruption would leave the folder without these files.
+    excluded = list(excluded_in(path, excludes)) if restored.is_dir() else []
+    aside = aside_path(path.parent, stem_of(path))
     with contextlib.ExitStack() as undo:
-        for old, new in renames:
-            old.rename(new)
-            undo.callback(new.rename, old)
+        if path.exists():
+            path.rename(aside)
+            undo.callback(aside.rename, path)
+        restored.rename(path)
         undo.pop_all()
+    problems = [carry_over(aside, path, excluded)]
+    if aside.is_dir() and not any(aside.iterdir()):
+        aside.rmdir()
+    sync_directory(path.parent)
+    return Replacement([aside] if aside.exists() else [], problems)
+
+
+def _replace_in_place(
+    path: Path, restored: Mapping[Path, Path], mounts: InnerMounts, command: CopyCommand
+) -> Replacement:
+    """Like `_replace`. `restored` has the new files of each disk."""
+    # The backup may have seen only the bare mount point of a disk.
+    was_mounted = {".", *command.host_folder.inner_mounts}
+    disks = {it for it in restored if printable(str(it)) in was_mounted or any(restored[it].iterdir())}
+    sources = {}
+    for folder in {Path(), *(each for mount in mounts.all for each in (mount, *mount.parents))}:
+        disk = mounts.disk_of(folder)
+        if disk in disks and not mounts.is_excluded(folder):
+            sources[folder] = folder_in(restored[disk], folder.relative_to(disk))
+    done = replace_entries(path, sources, mounts.all, command.excludes)
+    for each in sorted(mounts.saved.keys() - disks):
+        why = "the backup has no files of it" if each in mounts.writable() else "it is no writable folder"
+        done.problems.append(f"the mount at {shown_path(bytes(each))} stays as it is, because {why}")
+    return done

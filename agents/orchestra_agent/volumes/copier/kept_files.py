@@ -3,7 +3,7 @@
 import contextlib
 import os
 import stat
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from orchestra.objects.volumes.backups import destination_files
@@ -12,15 +12,13 @@ from orchestra_agent.volumes.copier.live.policy import CopyPolicy
 from orchestra_agent.volumes.copier.tree import shown_path
 
 
-def carry_over(old: Path, new: Path, excludes: Sequence[str]) -> str:
-    """Moves the excluded files and the backups in a folder's previous content into the restored folder.
+def carry_over(old: Path, new: Path, excluded: Iterable[Path]) -> str:
+    """Moves files from a folder's previous content into the restored folder.
 
     What the restored folder has itself is not replaced. Returns a sentence on what cannot be moved, or "".
     """
-    # No backup was taken with an invalid pattern.
-    valid = [each for each in excludes if ".." not in each.split("/")]
     failures = []
-    for relative in _excluded_in(old, CopyPolicy(excludes=[*valid, *destination_files()])):
+    for relative in excluded:
         try:
             _move(old, new, relative)
         except OSError as error:
@@ -31,10 +29,17 @@ def carry_over(old: Path, new: Path, excludes: Sequence[str]) -> str:
     return f"backups leave out {failures[0]}{more}, which is now only among the previous data"
 
 
-def _excluded_in(top: Path, policy: CopyPolicy) -> Iterator[Path]:
+def policy_of(excludes: Sequence[str]) -> CopyPolicy:
+    # No backup was taken with an invalid pattern.
+    return CopyPolicy(excludes=[each for each in excludes if ".." not in each.split("/")])
+
+
+def excluded_in(top: Path, excludes: Sequence[str], below: Path = Path()) -> Iterator[Path]:
+    """Yields a folder's excluded files and backups. `below` is the folder's path within its volume."""
+    policy = policy_of([*excludes, *destination_files()])
     for folder, folders, files in os.walk(top):
         above = Path(folder).relative_to(top)
-        found = {name for name in (*folders, *files) if policy.is_excluded(bytes(above / name))}
+        found = {name for name in (*folders, *files) if policy.is_excluded(bytes(below / above / name))}
         folders[:] = [name for name in folders if name not in found and ASIDE_INFIX not in name]
         yield from (above / name for name in sorted(found))
 

@@ -19,17 +19,18 @@ import re
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from orchestra.aio.memory import reuse_buffers
 from orchestra.base.errors import OrchestraError
 from orchestra.base.restic import PACK_BYTES_MAX
 from orchestra.base.restic.locating import require_restic
+from orchestra.base.restic.nodes import Node
 from orchestra.base.restic.packs import Packs, open_key
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.base.restic.snapshot_files import SnapshotFiles
@@ -96,15 +97,69 @@ def back_up(
     return result
 
 
-@contextlib.contextmanager
-def recovered(
-    work: Path, stream: FrameStream, budget: DiskBudget, result: CopyResult, last: LastRestore
-) -> Iterator[Path]:
-    """Restores a snapshot below `work`, and yields its one entry to be renamed. It raises like `back_up`.
+class _Part(NamedTuple):
+    """The files of a snapshot that go to one disk. The paths are relative to the snapshot's one entry."""
 
-    `result.unreadable` names the files that this node cannot have as they were.
+    folder: Path = Path()
+    omitted: Sequence[Path] = ()
+
+
+class _PartFiles(SnapshotFiles):
+    """A snapshot with only a part of its files, and the folders above that."""
+
+    def __init__(self, packs: Packs, snapshot: str, part: _Part) -> None:
+        super().__init__(packs, snapshot)
+        self.top = Path(os.fsdecode(min(self.entries(self.root), default=b"")))
+        self._folder = bytes(self.top / part.folder) + b"/"
+        self._omitted = tuple(bytes(self.top / each) + b"/" for each in part.omitted)
+
+    def walk(self, top: Node) -> Iterator[tuple[bytes, Node]]:
+        for path, node in super().walk(top):
+            key = path + b"/"
+            if (key.startswith(self._folder) or self._folder.startswith(key)) and not key.startswith(
+                self._omitted
+            ):
+                yield path, node
+
+
+@contextlib.contextmanager
+def recovered_on_disks(
+    works: Mapping[Path, Path],
+    mounts: Sequence[Path],
+    stream: FrameStream,
+    thresholds: Sequence[int],
+    result: CopyResult,
+    last: LastRestore,
+) -> Iterator[dict[Path, Path]]:
+    """Restores a snapshot, and yields its files by disk, to be renamed. It raises like `back_up`.
+
+    works: a work folder for each disk, by its mount point in the snapshot's one entry. That itself is `.`.
+    mounts: all mount points in that entry. The files of those without a work folder are left out.
+    result: its `unreadable` names the files that this node cannot have as they were.
     """
     task = ResticTask.FromString(stream.receive_bytes())
+    restored = {}
+    with contextlib.ExitStack() as stack:
+        for disk, work in works.items():
+            part = _Part(disk, [each for each in mounts if disk in each.parents])
+            budget = DiskBudget(work, () if disk.name else thresholds)
+            recovery = _recovered(work, task, part, stream, budget, result, None if mounts else last)
+            if files := stack.enter_context(recovery):
+                restored[disk] = files
+        yield restored
+
+
+@contextlib.contextmanager
+def _recovered(
+    work: Path,
+    task: ResticTask,
+    part: _Part,
+    stream: FrameStream,
+    budget: DiskBudget,
+    result: CopyResult,
+    last: LastRestore | None,
+) -> Iterator[Path | None]:
+    """Yields None if the snapshot has no such folder."""
     work = work.resolve()
     target = work / _RESTORED_FOLDER
 
@@ -115,16 +170,22 @@ def recovered(
     with _restic_in(work, _Link(stream, check_room)) as restic:
         assert restic.lock is not None
         try:
+            open_files = partial(_open_files, restic, task, work, part)
+            files = open_files() if part.folder.name or part.omitted else None
+            if files and part.folder.name and not _has_folder(files, files.top / part.folder):
+                remove_tree(work)
+                yield None
+                return
             kept_bytes = keep_progress(target, task.snapshot)
             free = budget.remaining()[0] + kept_bytes
             # restic allocates a whole file at once, so `check_room` alone would come too late.
             if not 0 < task.size < free // 2:
-                needed = restored_bytes(SnapshotFiles(_open_packs(restic, task, work), task.snapshot))
-                tree.require_bytes(needed, free)
-            if not kept_bytes:
+                tree.require_bytes(restored_bytes(files or open_files()), free)
+            if last and not kept_bytes:
                 # The restore must still fit if none of the copy is of use.
                 last.copy_if_of(task.snapshot, target, spare_bytes=free - task.size)
-            result.unreadable = _restore(restic, task, work, budget)
+            inexact = _restore(restic, task, work, budget, part, files.top if files else Path())
+            result.unreadable = "; ".join(filter(None, (result.unreadable, inexact)))
             entries = list(target.iterdir())
             if len(entries) != 1 or entries[0].is_symlink():
                 raise OrchestraError("the restic snapshot does not consist of one folder or file")
@@ -132,8 +193,9 @@ def recovered(
             if ctypes.CDLL(None, use_errno=True).syncfs(restic.lock):
                 raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
             tree.check_not_replaced(work, os.fstat(restic.lock))
-            yield entries[0]
-            last.note(task.snapshot, entries[0].name)
+            yield entries[0] / part.folder
+            if last:
+                last.note(task.snapshot, entries[0].name)
         except (Interrupted, ConnectionError):
             raise
         except BaseException:
@@ -142,18 +204,27 @@ def recovered(
         remove_tree(work)
 
 
-def _restore(restic: Restic, task: ResticTask, work: Path, budget: DiskBudget) -> str:
-    """Fills the folder _RESTORED_FOLDER. Returns what could not be restored exactly, or ""."""
+def _open_files(
+    restic: Restic, task: ResticTask, work: Path, part: _Part, *, reads_chunks: bool = False
+) -> _PartFiles:
+    return _PartFiles(_open_packs(restic, task, work, reads_chunks=reads_chunks), task.snapshot, part)
+
+
+def _has_folder(files: SnapshotFiles, path: Path) -> bool:
+    node = files.find(bytes(path))
+    return node is not None and node["type"] == "dir"
+
+
+def _restore(restic: Restic, task: ResticTask, work: Path, budget: DiskBudget, part: _Part, top: Path) -> str:
+    """Fills the folder _RESTORED_FOLDER. Returns what could not be restored exactly, or "".
+
+    `top` is the name of the snapshot's one entry, unless `part` is all of it.
+    """
     target = work / _RESTORED_FOLDER
-    arguments = [
-        "restore",
-        "--quiet",
-        "--no-lock",
-        "--sparse",
-        "--delete",
-        f"--target={target}",
-        task.snapshot,
-    ]
+    subfolder = top / part.folder if part.folder.name else Path()
+    arguments = ["restore", "--quiet", "--no-lock", "--sparse", "--delete", f"--target={target / subfolder}"]
+    arguments += (f"--exclude=/{_literal((top / each).relative_to(subfolder))}" for each in part.omitted)
+    arguments.append(f"{task.snapshot}:/{subfolder}" if subfolder.name else task.snapshot)
     has_skipped_files = False
     try:
         _confined(restic, work, _writable_folder(restic, target)).run(arguments, task.password)
@@ -161,8 +232,9 @@ def _restore(restic: Restic, task: ResticTask, work: Path, budget: DiskBudget) -
         if not _SKIPPED_FILES.search(str(error)):
             raise
         has_skipped_files = True
-    files = SnapshotFiles(_open_packs(restic, task, work, reads_chunks=has_skipped_files), task.snapshot)
-    if not has_skipped_files and not needs_completion(files):
+    files = _open_files(restic, task, work, part, reads_chunks=has_skipped_files)
+    # restic does not restore the owner and the mode of a subfolder itself.
+    if not has_skipped_files and not subfolder.name and not needs_completion(files):
         return ""
     with tree.opened(_RESTORED_FOLDER, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW, restic.lock) as root:
         return complete(files, root, budget, verifies_content=has_skipped_files)
@@ -244,8 +316,13 @@ class _FirstPass:
             self._restic.handle(RestRequest(progress=progress))
 
 
+def _literal(path: Path) -> str:
+    """Returns the pattern that matches only this path."""
+    return re.sub(r"[\\\[*?]", r"[\\\g<0>]", str(path))
+
+
 def _exclude_flags(source: Path, policy: CopyPolicy) -> list[str]:
-    root = re.sub(r"[\\\[*?]", r"[\\\g<0>]", str(source))
+    root = _literal(source)
     flags = []
     for pattern in policy.patterns:
         if pattern.count("**") > _DOUBLE_STARS_MAX:

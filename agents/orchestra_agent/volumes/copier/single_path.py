@@ -21,6 +21,7 @@ from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.copier import tree
 from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX
 from orchestra_agent.volumes.copier.frames import FrameStream
+from orchestra_agent.volumes.copier.inner_mounts import InnerMounts
 from orchestra_agent.volumes.copier.receiver import receive_files
 from orchestra_agent.volumes.copier.tree import handle_of, opened, opened_below
 
@@ -28,31 +29,43 @@ _FOLDER: Final = os.O_RDONLY | os.O_DIRECTORY
 _NAME_BYTES_MAX: Final = 255
 
 
-def put_path(root: Path, path: bytes, frames: FrameStream, budget: DiskBudget) -> CopyResult:
+def put_path(root: Path, path: bytes, frames: FrameStream, thresholds: Sequence[int]) -> CopyResult:
     """Receives `path` with the folders above it. Raises: OrchestraError, OSError."""
     names = path.split(b"/")
     if {b"", b".", b".."} & set(names) or b"\0" in path or names[0] == WORK_SUFFIX.encode():
         raise OrchestraError(f"{path[:200]!r} is no path in a volume")
-    with opened(root, _FOLDER) as top, _work_folder(top) as work:
+    with opened(root, _FOLDER) as top, _work_folder(top, path) as work:
         _check_unused(top, path)
         # The receiver opens its root by name, and no pod can redirect this one.
         os.fchdir(work)
-        receive_files(frames, Path(), budget)
+        is_on_own_disk = os.fstat(work).st_dev == os.fstat(top).st_dev
+        receive_files(frames, Path(), DiskBudget(Path(), thresholds if is_on_own_disk else ()))
         _check_unused(top, path)
         with tree.errors_with_path(path):
             return CopyResult(set_aside=_install(top, work, names).decode(errors="backslashreplace"))
 
 
 @contextlib.contextmanager
-def _work_folder(top: int) -> Iterator[int]:
-    folder = Path(handle_of(top), WORK_SUFFIX)
-    remove_tree(folder)
-    folder.mkdir(0o700)
-    try:
-        with opened(folder, _FOLDER | os.O_NOFOLLOW) as work:
-            yield work
-    finally:
+def _work_folder(top: int, path: bytes) -> Iterator[int]:
+    """Creates it on the mount that gets the path."""
+    mounts = InnerMounts(Path(os.readlink(handle_of(top))), ())
+    relative = Path(os.fsdecode(path))
+    if any(each.is_relative_to(relative) for each in mounts.all):
+        raise OrchestraError(
+            f"{path.decode(errors='replace')} is a mount point or has one: restore a path inside it, or the "
+            "whole volume"
+        )
+    with opened_below(top, bytes(mounts.disk_of(relative)), os.O_DIRECTORY) as disk:
+        if disk is None:
+            raise OrchestraError("its disk was unmounted meanwhile")
+        folder = Path(handle_of(disk), WORK_SUFFIX)
         remove_tree(folder)
+        folder.mkdir(0o700)
+        try:
+            with opened(folder, _FOLDER | os.O_NOFOLLOW) as work:
+                yield work
+        finally:
+            remove_tree(folder)
 
 
 def _install(top: int, work: int, names: Sequence[bytes]) -> bytes:

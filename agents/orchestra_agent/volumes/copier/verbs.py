@@ -41,6 +41,7 @@ from orchestra.objects.volumes.copies import (
 from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra_agent.volumes.copier import mirrored
+from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.copier.frames import FrameStream
 from orchestra_agent.volumes.copier.home import VolumeHome
 from orchestra_agent.volumes.copier.live.policy import DEFAULT_MAX_PAUSE_SECONDS, CopyPolicy, Pause
@@ -88,7 +89,7 @@ def run_command(
             case CopyCommand.PUT_PATH:
                 from orchestra_agent.volumes.copier.single_path import put_path
 
-                return put_path(home.existing(DATA_FOLDER), command.path, frames, home.disk_budget)
+                return put_path(home.existing(DATA_FOLDER), command.path, frames, thresholds)
             case CopyCommand.COPY:
                 return _copy(command, home, pause)
             case CopyCommand.INSTALL:
@@ -117,12 +118,14 @@ def run_command(
 
 def copy_policy(command: CopyCommand, pause: Pause | None) -> CopyPolicy:
     has_limit = command.HasField("max_pause_seconds")
+    is_backup = command.verb in (CopyCommand.BACK_UP, CopyCommand.EXPORT)
     return CopyPolicy(
         pause,
         command.max_pause_seconds if has_limit else DEFAULT_MAX_PAUSE_SECONDS,
         # A doubtful backup is better than none, but a doubtful replica would replace a good one.
-        allows_inconsistency=command.verb in (CopyCommand.BACK_UP, CopyCommand.EXPORT),
-        excludes=list(command.excludes),
+        allows_inconsistency=is_backup,
+        # The restore of a single path works inside the volume.
+        excludes=[*command.excludes, f"/{WORK_SUFFIX}"] if is_backup else list(command.excludes),
     )
 
 
@@ -138,10 +141,12 @@ def _run_restic(
         )
     result = CopyResult()
     last = LastRestore(path / DATA_FOLDER, path / STAGING_FOLDER)
+    works = {Path(): path / RECOVERY_FOLDER}
     with (
-        restic.recovered(path / RECOVERY_FOLDER, frames, home.disk_budget, result, last) as files,
+        restic.recovered_on_disks(works, (), frames, home.disk_budget.thresholds, result, last) as restored,
         home.locked(),
     ):
+        files = restored[Path()]
         if not files.is_dir():
             raise OrchestraError("the restic snapshot has a file instead of a folder")
         home.drop_draft()

@@ -4,11 +4,12 @@ A container keeps the directory that it has mounted, whatever later happens to t
 """
 
 import os
+import re
 import stat
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.objects.findings import missing_data
@@ -16,8 +17,15 @@ from orchestra.objects.volumes import host_paths
 from orchestra.objects.volumes.host_paths import is_within, normalized
 from orchestra.pb import core
 from orchestra_agent.runtime.spawner.linux import mountinfo
+from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.host_folders import host_path_of
+
+_REMOTE_FILE_SYSTEMS: Final = re.compile(
+    r"nfs\d?|cifs|smb\d?|ceph|afs|lustre|gfs2|ocfs2|beegfs"
+    # Most FUSE file systems are clients, such as sshfs and rclone. These few serve local disks.
+    r"|fuse(?!blk|\.(mergerfs|bindfs|gocryptfs|shfs|fuse-overlayfs)$).*"
+)
 
 # As `Runtime.proc_directories`.
 ProcDirectories = Callable[[], Awaitable[Mapping[str, str]]]
@@ -115,6 +123,22 @@ def _is_at(status: os.stat_result, path: str) -> bool:
         return os.path.samestat(status, os.stat(path))
     except (FileNotFoundError, NotADirectoryError):
         return False
+
+
+def is_remote(mount: mountinfo.Mount | None) -> bool:
+    return mount is not None and bool(_REMOTE_FILE_SYSTEMS.fullmatch(mount.type))
+
+
+def half_restored_folder(path: str) -> str:
+    """Returns a folder at, above or inside a path that an interrupted restore has left as a mix, or ""."""
+    real = Path(os.path.realpath(path))
+    # Such a folder is a mount point or has one. A network mount that the caller does not need may hang.
+    local = (each for each in mountinfo.read() if not is_remote(each) and each.type != "autofs")
+    inside = [] if host_paths.is_system_path(path) else [it for it in local if is_within(it.point, str(real))]
+    starts = (real, *(Path(each.point) for each in inside))
+    folders = sorted({each for start in starts for each in (start, *start.parents)})
+    marked = (each for each in folders if os.path.lexists(each / HALF_RESTORED))
+    return mountinfo.printable(str(next(marked, "")))
 
 
 def mount_point_of(real_path: str) -> str:

@@ -1,8 +1,7 @@
 """Decides whether a destination folder is on the file system that the user meant."""
 
 import re
-from collections.abc import Mapping
-from pathlib import PurePath, PurePosixPath
+from pathlib import PurePosixPath
 from typing import Final
 
 from orchestra.master.backups.settings import looks_like_address
@@ -10,27 +9,6 @@ from orchestra.pb.ledger_v1_pb2 import Destination
 
 _LOCAL_FILE_SYSTEMS: Final = re.compile(r"ext\d|xfs|btrfs|zfs|f2fs|vfat|exfat|ntfs3?|fuseblk|tmpfs|overlay")
 _USUAL_MOUNT_FOLDERS: Final = ("/mnt", "/media")
-
-
-def parse_mounts(table: str) -> dict[PurePath, str]:
-    """Returns the file system's type by mount point, from /etc/fstab or /proc/self/mounts."""
-    found: dict[PurePath, str] = {}
-    for fields in map(str.split, table.splitlines()):
-        # An automounter's own entry is there even if the disk is not.
-        if (
-            len(fields) >= 3
-            and not fields[0].startswith("#")
-            and fields[1].startswith("/")
-            and fields[2] != "autofs"
-        ):
-            path = re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), fields[1])
-            found[PurePosixPath(path)] = fields[2]
-    return found
-
-
-def mount_point_of(folder: PurePath, mounts: Mapping[PurePath, str]) -> PurePath:
-    """Returns the innermost mount point that contains a folder."""
-    return next((each for each in (folder, *folder.parents) if each in mounts), PurePosixPath("/"))
 
 
 def is_local(destination: Destination) -> bool:

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack
 
 from orchestra.base.errors import OrchestraError
@@ -11,7 +11,7 @@ from orchestra.master.backups.destinations import BackupDestination
 from orchestra.master.backups.job import Traffic
 from orchestra.master.backups.ledger.problems import time_text
 from orchestra.master.backups.plan import Backup, backups_among
-from orchestra.master.backups.recovery import series
+from orchestra.master.backups.recovery import locks, series
 from orchestra.master.backups.recovery.job import RecoveryJob
 from orchestra.master.backups.recovery.names import VOLUME, Subject
 from orchestra.master.backups.recovery.series import Identity
@@ -46,6 +46,7 @@ class Catalog:
         self, job: RecoveryJob, restore: Restore, destination: BackupDestination, files: AsyncExitStack
     ) -> None:
         self._job = job
+        self._files = files
         self.restore = restore
         self.destination = destination
         self._password = Password(job.password)
@@ -57,6 +58,12 @@ class Catalog:
         # Oldest first.
         self.backups: list[Backup] = []
         self.histories: dict[SourceName, History] = {}
+
+    def lock(self, names: Iterable[SourceName]) -> None:
+        """Keeps other restores from the places to which these sources go, until the job ends."""
+        namespace = self.restore.request.to_namespace
+        titles = {it._replace(namespace=namespace or it.namespace): self.histories[it].title for it in names}
+        self._files.enter_context(locks.locked(self._job.lock_file, titles))
 
     async def load(self) -> None:
         selection = self._job.request.selection

@@ -26,3 +26,8 @@ class RecoveryJob:
     master: MasterAccess
     # A private folder for downloads, which the leader removes.
     scratch: Path
+
+    @property
+    def lock_file(self) -> Path:
+        """The file that all restores of the master share. See `locks.py`."""
+        return self.scratch.parent.with_suffix(".lock")

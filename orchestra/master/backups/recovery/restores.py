@@ -34,6 +34,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
         )
     restored = [each for each in versions.values() if each.saved.type != "dump"]
     await recreated.require_choice(catalog, selection, found, restored)
+    catalog.lock(versions)
     _announce(catalog, versions, found.titles)
     namespace = restore.request.to_namespace or subject.namespace
     running = live.get(_moved(subject, namespace), Contents()).workloads
@@ -110,6 +111,7 @@ async def _restore_deleted(
 async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:
     used = names.sources_in_use(live)
     versions = _versions(catalog, used & catalog.histories.keys(), selection.at)
+    catalog.lock(name for name in versions if selection.namespace in ("", name.namespace))
     for name, version in versions.items():
         if selection.namespace in ("", name.namespace):
             catalog.mention_predecessor(catalog.histories[name].title, version)

@@ -37,16 +37,6 @@ _USE_SNAPSHOT: Final = (
 )
 
 
-def collide(first: pb.RestoreRequest, second: pb.RestoreRequest) -> bool:
-    """Whether two restores may write to the same volume, where one would remove the other's work folder."""
-    namespaces = {each.to_namespace or each.selection.namespace for each in (first, second)}
-    if len(namespaces - {""}) > 1:
-        return False
-    has_paths = bool(first.selection.path and second.selection.path)
-    is_same = (first.selection.name, first.to_namespace) == (second.selection.name, second.to_namespace)
-    return has_paths or is_same
-
-
 class RecoveryRunner:
     """Implements the service Recovery. The methods raise ApiError and StoreUnavailable.
 
@@ -100,9 +90,6 @@ class RecoveryRunner:
         for run in self._runs.values():
             if not run.has_ended and run.request == request:
                 return self.get_run(pb.RunRequest(id=run.id))
-            if not run.has_ended and collide(run.request, request):
-                name = run.request.selection.name or "lost data"
-                raise PreconditionFailed(f"a restore of {name} is running: wait until it has ended")
         self._check_capacity()
         run = pb.Run(id=secrets.token_hex(8), request=request, step=pb.Step(text="starting"))
         ended = [each.id for each in self._runs.values() if each.has_ended]

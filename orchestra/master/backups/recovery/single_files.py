@@ -19,10 +19,12 @@ from orchestra.master.backups.recovery import names, paths
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.paths import Hit
 from orchestra.master.backups.recovery.selection import live_subjects, look_up
+from orchestra.master.backups.restoring.files import volumes_of
 from orchestra.master.backups.restoring.history import name_of
 from orchestra.master.backups.restoring.workloads import live_objects
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes.claim_sources import is_mounted_storage
+from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.recovery_v1_pb2 import Selection
@@ -178,6 +180,13 @@ async def restore_in_place(catalog: Catalog, selection: Selection) -> None:
             f"with the name {names.Subject(names.VOLUME, *name)}"
         )
     path = os.fsdecode(hit.path)
+    if live.folder:
+        saved = volumes_of((await catalog.open(hit.version.backup)).file)[hit.version.saved].folder
+        # Another machine has other disks.
+        if saved and not set(saved.nodes).isdisjoint(live.folder.nodes):
+            around = (each for each in saved.inner_mounts if is_within(path, each) or is_within(each, path))
+            target.host_folder.inner_mounts.extend(around)
+    catalog.lock([name])
     loop = asyncio.get_running_loop()
 
     async def pieces(parts: Iterator[bytes]) -> AsyncIterator[bytes]:

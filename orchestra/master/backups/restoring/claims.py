@@ -122,6 +122,16 @@ async def _started_pods(claim: ClaimedVolume) -> list[core.Pod]:
     return pods
 
 
+async def check_replaceable(restore: Restore, claim: ClaimedVolume) -> None:
+    """Raises OrchestraError if a claim's pods may not be stopped, or its node is out of reach."""
+    await _started_pods(claim)
+    live = await find_claim(claim)
+    if live is not None and live.spec.volumeName and not restore.request.to_node:
+        with suppress(NotFound):
+            if volumes.node_of(await claim.client.get(PERSISTENT_VOLUME, "", live.spec.volumeName)):
+                await claim.client.has_volume(live.spec.volumeName)
+
+
 async def _delete_pods(claim: ClaimedVolume, pods: Iterable[core.Pod]) -> None:
     for metadata in (pod.metadata for pod in pods):
         with suppress(NotFound, PreconditionFailed):

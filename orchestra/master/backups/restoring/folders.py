@@ -1,6 +1,8 @@
 """Restores host folders."""
 
 import asyncio
+import copy
+from collections import Counter
 from collections.abc import Awaitable, Sequence
 
 from orchestra.base.errors import BadRequest, OrchestraError
@@ -31,6 +33,8 @@ class FolderRestore:
         self._plans: dict[SavedVolume, folder_plan.FolderPlan] = {}
         # For a folder that the backup lacks, this is from an earlier backup.
         self._data: dict[SavedVolume, VolumeInBackup] = {}
+        # Those that `check` has found to stay as they are.
+        self._skipped: set[SavedVolume] = set()
         self.failures = 0
 
     async def plan(self, chosen: Sequence[SavedVolume]) -> None:
@@ -89,22 +93,50 @@ class FolderRestore:
         )
         return True
 
+    async def check(self, *, allows_missing: bool = False) -> None:
+        """Before a restore with `overwrite`, reports the folders for which it is known to fail."""
+        # By node and mount point. The previous data stays, so the folders of one disk must fit together.
+        needed: Counter[tuple[str, str]] = Counter()
+
+        async def check_folder(saved: SavedVolume) -> None:
+            if await self._inspect(saved, overwrite=True, allows_missing=allows_missing) is None:
+                self._skipped.add(saved)
+                return
+            target = copy.deepcopy(self._plans[saved].target)
+            target.size = self.sources.all[saved].size
+            if target.mount_point and not target.inner_mounts:
+                needed[target.nodes[0], target.mount_point] += target.size
+                target.size = needed[target.nodes[0], target.mount_point]
+            restore = self._restore
+            await restore.client.has_folder(target, checks_restore=True, force=restore.request.force)
+
+        for saved in self._pending():
+            await self._attempt(saved, check_folder(saved))
+
     async def restore(self, *, overwrite: bool, allows_missing: bool = False) -> None:
         """Restores the folders whose data is lost, or with `overwrite` all."""
-        for saved, data in self._data.items():
-            if saved in self._plans or data.folder is None:
-                await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
+        for saved in self._pending():
+            await self._attempt(saved, self._restore_folder(saved, overwrite, allows_missing))
+
+    def _pending(self) -> list[SavedVolume]:
+        planned = (saved for saved, data in self._data.items() if saved in self._plans or data.folder is None)
+        return [each for each in planned if each not in self._skipped]
+
+    def _is_forced(self, saved: SavedVolume) -> bool:
+        return self._restore.request.force and saved in self.sources.named_alone
+
+    def _refusal_of_bare_mount_point(self, saved: SavedVolume, mount_point: str) -> OrchestraError:
+        return OrchestraError(
+            f"its disk is not mounted at {mount_point}: mount it. To restore the folder to the disk beneath "
+            f"that mount point instead, run:\n  {self.sources.command_for(saved)} --force"
+        )
 
     def _check_place(self, saved: SavedVolume, found: HasVolumeResponse, *, overwrite: bool) -> None:
         """Raises OrchestraError if a folder's data is not lost, but out of its path's reach."""
         command = self.sources.command_for(saved)
-        is_forced = self._restore.request.force and saved in self.sources.named_alone
-        may_be_elsewhere = (not found.has_data or found.is_empty) and not is_forced
+        may_be_elsewhere = (not found.has_data or found.is_empty) and not self._is_forced(saved)
         if may_be_elsewhere and found.absent_mount:
-            raise OrchestraError(
-                f"its disk is not mounted at {found.absent_mount}: mount it. To restore the folder to the "
-                f"disk beneath that mount point instead, run:\n  {command} --force"
-            )
+            raise self._refusal_of_bare_mount_point(saved, found.absent_mount)
         if may_be_elsewhere and found.moved_to:
             raise OrchestraError(
                 f"it has moved to {found.moved_to} since this backup, and is still there: deploy its "
@@ -114,8 +146,6 @@ class FolderRestore:
         if found.displaced and not overwrite:
             advice = in_use_remedy(found.displaced)
             raise OrchestraError(f"{found.displaced}: {advice}. To go back to the backup, run:\n  {command}")
-        if found.displaced:
-            self._restore.reporter.warn(f"Warning: {found.displaced}. What was written since stays there")
 
     async def _keeps_shared(self, saved: SavedVolume, target: HostFolder, found: HasVolumeResponse) -> bool:
         """Whether a folder stays as it is, because others may use it and the user has not named it."""
@@ -136,7 +166,10 @@ class FolderRestore:
             self.sources.keep_shared(saved, self._title(saved), f"namespace {other} uses")
         return saved in self.sources.kept_shared
 
-    async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
+    async def _inspect(
+        self, saved: SavedVolume, *, overwrite: bool, allows_missing: bool
+    ) -> HasVolumeResponse | None:
+        """Returns what is at a folder's place, or None after reporting that it stays."""
         restore = self._restore
         data = self.sources.all[saved]
         plan = self._plans.get(saved)
@@ -149,10 +182,10 @@ class FolderRestore:
                 place = f"{plan.target.path} on node {plan.target.nodes[0]}"
                 restore.reporter.print_line(f"{self._title(saved)} keeps the data that it has at {place}")
                 self._note_restored(saved)
-                return
+                return None
             if not (found.has_data or found.is_empty or found.is_missing or data.problem):
                 if data.folder and self._skips_per_node(saved, data.folder):
-                    return
+                    return None
                 raise OrchestraError(self.sources.refusal_to_overwrite(saved))
         if plan is None or data.problem:
             lack = f"the backup lacks it: {data.problem}. {await self.sources.advice(saved)}"
@@ -160,10 +193,23 @@ class FolderRestore:
             if not allows_missing and not (plan is None and self._only_in_use):
                 raise OrchestraError(lack)
             restore.reporter.warn(f"Warning: {self._title(saved)}: {lack}")
-            return
+            return None
         if await self._keeps_shared(saved, plan.target, found):
             self._note_restored(saved)
+            return None
+        if found.absent_inner_mount and not self._is_forced(saved):
+            raise self._refusal_of_bare_mount_point(saved, found.absent_inner_mount)
+        return found
+
+    async def _restore_folder(self, saved: SavedVolume, overwrite: bool, allows_missing: bool) -> None:
+        found = await self._inspect(saved, overwrite=overwrite, allows_missing=allows_missing)
+        if found is None:
             return
+        restore = self._restore
+        data = self.sources.all[saved]
+        plan = self._plans[saved]
+        if found.displaced:
+            restore.reporter.warn(f"Warning: {found.displaced}. What was written since stays there")
         warn_of_flaws(restore, saved, data)
         try:
             async with asyncio.timeout(restore.request.timeout_seconds or None):

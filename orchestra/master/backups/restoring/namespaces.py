@@ -19,7 +19,7 @@ from orchestra.master.backups.restoring.files import check_restic
 from orchestra.master.backups.restoring.folders import FolderRestore
 from orchestra.master.backups.restoring.objects import RestoredObjects, restore_managers
 from orchestra.master.backups.restoring.request import Restore
-from orchestra.master.backups.restoring.sources import SavedSources
+from orchestra.master.backups.restoring.sources import NOTHING_REPLACED, SavedSources
 from orchestra.master.backups.restoring.storage import StorageRestore
 from orchestra.master.backups.restoring.volumes import stored_objects
 from orchestra.master.backups.restoring.workloads import Relocation, readable
@@ -152,6 +152,14 @@ class _NamespaceRestore:
         claims = [each for each in self._planned if isinstance(each.obj, storage.PersistentVolumeClaim)]
         with_data = await self._claims_with_data(claims)
         folders = self._folders
+        if self._replaces_data:
+            await folders.check(allows_missing=restore.request.allow_empty)
+            for each in (it for it in claims if it.old_uid in with_data):
+                claim = restore.claim(self._name, each.obj.metadata.name)
+                await self._attempt(each, restored_claims.check_replaceable(restore, claim))
+            if self._failures or folders.failures:
+                restore.reporter.warn(NOTHING_REPLACED)
+                return 1
         folders.expect_all()
         for each_saved in with_data.values():
             self._relocation.add_claim(each_saved)

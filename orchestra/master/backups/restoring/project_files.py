@@ -4,24 +4,26 @@ import os
 import posixpath
 import socket
 from collections.abc import Sequence
+from pathlib import PurePosixPath
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.mount_tables import read_mounts
 from orchestra.base.system.portability import IS_WINDOWS
 from orchestra.master.backups.restoring.request import Restore
 from orchestra.master.backups.restoring.workloads import live_objects
-from orchestra.objects.kinds import NODE, SECRET
+from orchestra.objects.kinds import NAMESPACE, NODE, SECRET
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.inventory import data_sources
 from orchestra.objects.volumes.project_files import (
     FILES_LABEL,
     FilesOrigin,
+    confirmed_origin,
     files_in,
     is_harmless_place,
-    origin_of,
 )
 from orchestra.pb import core
-from orchestra.pb.copies_v1_pb2 import SmallFile
+from orchestra.pb.copies_v1_pb2 import HostFolder, SmallFile
 
 
 async def secrets_in(restore: Restore, namespace: str) -> list[core.Secret]:
@@ -55,7 +57,7 @@ def _advice(secret: core.Secret) -> str:
 
 
 async def _put_back(restore: Restore, secret: core.Secret) -> None:
-    origin = origin_of(secret)
+    origin = confirmed_origin(secret, await restore.client.get(NAMESPACE, "", secret.metadata.namespace))
     created = None
     if origin is not None:
         files = files_in(secret)
@@ -75,12 +77,27 @@ async def _create(
     """Returns the paths that were missing, or None if the files' machine is out of reach."""
     if origin.is_node:
         node = await _node_of(restore, secret, origin)
+        if node == origin.machine:
+            folder = HostFolder(
+                namespace=secret.metadata.namespace,
+                path=origin.folder,
+                nodes=[node],
+                is_approved=True,
+                mount_point=origin.mount_point,
+            )
+            found = await restore.client.has_folder(folder)
+            # A project that has since been copied to the disk beneath is in use there.
+            if found.absent_mount and found.is_empty:
+                raise OrchestraError(f"their disk is not mounted at {found.absent_mount}")
         return await restore.client.create_files(node, files) if node else None
     # With the cluster's own setting, this runs on a master.
     if restore.request.uses_setting or IS_WINDOWS or origin.machine != socket.gethostname():
         return None
     from orchestra.base.system.missing_files import create_if_missing
 
+    is_mounted = origin.mount_point in ("", "/") or PurePosixPath(origin.mount_point) in read_mounts()
+    if not is_mounted and not os.path.isdir(origin.folder):
+        raise OrchestraError(f"their disk is not mounted at {origin.mount_point}")
     created = []
     for file in files:
         path = os.path.join(os.path.realpath(os.path.dirname(file.path)), os.path.basename(file.path))

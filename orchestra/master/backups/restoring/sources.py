@@ -19,6 +19,7 @@ from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.store.replication.backups.backup import store_in_backup
 
 NO_VOLUMES: Final = "this backup holds no volumes: `orchestra snapshot save --volumes` saves them"
+NOTHING_REPLACED: Final = "error: no data was replaced: fix this and run it again, or name single volumes"
 
 
 class Earlier(NamedTuple):

@@ -11,7 +11,7 @@ from orchestra.master.backups.restoring import project_files
 from orchestra.master.backups.restoring.files import LocalBackup, check_restic, key_file_of, open_repository
 from orchestra.master.backups.restoring.folders import FolderRestore
 from orchestra.master.backups.restoring.request import Restore
-from orchestra.master.backups.restoring.sources import NO_VOLUMES, SavedSources
+from orchestra.master.backups.restoring.sources import NO_VOLUMES, NOTHING_REPLACED, SavedSources
 from orchestra.master.backups.restoring.storage import StorageRestore
 from orchestra.master.backups.restoring.workloads import Relocation
 from orchestra.master.backups.stored_objects import StoredObjects
@@ -28,7 +28,7 @@ from orchestra.store.replication.backups.backup import check_store, store_in_bac
 async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequence[SavedVolume]) -> int:
     """Restores these sources of one namespace. If none is named, restores all whose data is lost.
 
-    One failure does not stop the others. Returns the exit code.
+    Named sources are all checked first. A later failure does not stop the others. Returns the exit code.
     """
     request = restore.request
     if request.to_namespace and not named:
@@ -59,18 +59,32 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
 
     mounted = StorageRestore(restore, sources, stored)
     on_storage = [each for each in chosen if await mounted.handles(each)]
+    if named:
+        await folders.check()
+    for saved in (each for each in named if each.type == "volume"):
+        try:
+            if saved not in on_storage or saved in sources.named_alone:
+                await _require_data(sources, saved)
+                await restored_claims.check_replaceable(restore, claim_of(saved))
+        except OrchestraError as error:
+            report_failure(saved, error)
     # Whether this command has created the claim, for each one that gets data.
     wanted: dict[SavedVolume, bool] = {}
     for saved in (each for each in chosen if each.type == "volume" and each not in on_storage):
+        if named and (failures or folders.failures):
+            break
         try:
             if not named and not await _is_lost(restore, sources, saved):
                 continue
-            if problem := sources.all[saved].problem:
-                raise OrchestraError(f"the backup lacks its volume: {problem}. {await sources.advice(saved)}")
+            await _require_data(sources, saved)
             node = relocation.node_for_claim(saved)
             wanted[saved] = await _provide_volume(restore, claim_of(saved), sources, saved, node)
         except OrchestraError as error:
             report_failure(saved, error)
+    if named and (failures or folders.failures):
+        if len(named) > 1:
+            restore.reporter.warn(NOTHING_REPLACED)
+        return 1
     await folders.restore(overwrite=bool(named))
     for saved, is_new in wanted.items():
         try:
@@ -92,6 +106,11 @@ async def restore_volumes(restore: Restore, sources: SavedSources, named: Sequen
         return 1
     # Files in a project's folder would make it look restored, so they come last.
     return await project_files.put_back(restore, named[0].namespace if named else request.namespace)
+
+
+async def _require_data(sources: SavedSources, saved: SavedVolume) -> None:
+    if problem := sources.all[saved].problem:
+        raise OrchestraError(f"the backup lacks its volume: {problem}. {await sources.advice(saved)}")
 
 
 async def stored_objects(backup: LocalBackup, *, with_secrets: bool) -> StoredObjects:

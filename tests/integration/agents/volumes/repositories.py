@@ -53,7 +53,7 @@ class Repository:
         return target / "data"
 
     def back_up(self, home, pause=contextlib.nullcontext, on_request=None, **fields):
-        command = CopyCommand(verb="BACK_UP", source="data", target="copy", **fields)
+        command = CopyCommand(verb="BACK_UP", target="copy", **{"source": "data"} | fields)
         return self._run(command, home, Access.APPEND, pause, on_request)
 
     def recover(self, home, on_request=None, **fields):

@@ -8,10 +8,13 @@ from orchestra.cli.compose.control.saved_files import local_path
 from orchestra.compose.conversion import plan_down
 from orchestra.objects.volumes.project_files import (
     FilesOrigin,
+    confirmed_origin,
     files_in,
     is_harmless_place,
+    namespace_record,
     origin_of,
     projects_without_files,
+    store_files,
 )
 from orchestra.pb import core
 from tests.unit.compose.conversion.converting import HOME, run, service
@@ -66,6 +69,25 @@ def test_the_files_stay_as_long_as_the_data(mounts, after_down, after_deleting_v
             all(each.metadata.name != "shop-compose-files" for stage in plan.stages for each in stage)
             == stays
         )
+
+
+def test_an_origin_counts_only_if_the_namespace_confirms_it_for_that_secret():
+    def secret(name, origin):
+        made = core.Secret(metadata={"name": name})
+        store_files(made, [], origin)
+        return made
+
+    shop = FilesOrigin("/srv/shop", "n1", is_node=True)
+    recorded = shop._replace(mount_point="/srv")
+    namespace = core.Namespace(metadata={"annotations": namespace_record(secret("shop", shop), recorded)})
+    assert confirmed_origin(secret("shop", shop), namespace) == recorded
+    assert confirmed_origin(secret("shop", shop), core.Namespace()) is None
+    for planted in (
+        secret("other", shop),
+        secret("shop", shop._replace(folder="/srv/a")),
+        secret("shop", None),
+    ):
+        assert confirmed_origin(planted, namespace) is None
 
 
 def test_files_are_written_only_where_they_do_no_harm():

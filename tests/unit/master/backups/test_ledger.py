@@ -5,6 +5,7 @@ from pathlib import Path, PurePath
 
 import pytest
 
+from orchestra.base.system.mount_tables import mount_point_of, parse_mounts
 from orchestra.master.backups.ledger import entries, listing, mounts, retention, turns
 from orchestra.master.backups.ledger.problems import find_problems
 from orchestra.master.backups.parts.custody import due_for_check
@@ -312,13 +313,13 @@ def test_a_month_of_backups_checks_each_part_of_an_image_once():
 
 def test_mount_tables():
     table = "#a /mnt ext4\nUUID=1 / ext4 rw\nnas:/b /mnt/my\\040nas/ nfs\nswap none swap\nsystemd-1 /media/usb autofs\nx"
-    found = mounts.parse_mounts(table)
+    found = parse_mounts(table)
     assert found == {PurePath("/"): "ext4", PurePath("/mnt/my nas"): "nfs"}
-    assert str(mounts.mount_point_of(PurePath("/mnt/my nas/b"), found)) == "/mnt/my nas"
+    assert str(mount_point_of(PurePath("/mnt/my nas/b"), found)) == "/mnt/my nas"
     rng = random.Random(1)
     for _ in range(500):
         damaged = "".join(rng.choice("\\7 \n/#\0") if rng.random() < 0.1 else char for char in table)
-        assert all(path.is_absolute() for path in mounts.parse_mounts(damaged))
+        assert all(path.is_absolute() for path in parse_mounts(damaged))
 
 
 @pytest.mark.parametrize(

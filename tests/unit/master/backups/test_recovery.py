@@ -9,7 +9,6 @@ from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.recovery import names, parts, series
 from orchestra.master.backups.recovery.names import Mount, Subject
 from orchestra.master.backups.recovery.paths import relative_paths
-from orchestra.master.backups.recovery.runner import collide
 from orchestra.master.backups.restoring.history import SourceName, histories
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes.backup_choices import EXCLUDED, folder_key, set_choices
@@ -18,7 +17,6 @@ from orchestra.objects.volumes.inventory import INVENTORY_KINDS
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
 from orchestra.pb import apps, core, networking, storage
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger
-from orchestra.pb.recovery_v1_pb2 import RestoreRequest
 
 DAY = 86400
 DATA = SourceName("shop", "data")
@@ -85,19 +83,6 @@ def test_a_retained_volume_counts_again_once_its_claim_has_it_back(unclaimed, ot
     history = histories([both], 6 * DAY)[DATA]
     assert "".join(each.saved.volume for each in history.versions) == days
     assert chosen_day(both) == 5
-
-
-def test_restores_that_may_write_to_one_volume_do_not_run_together():
-    def request(name, namespace="", to_namespace="", **selection):
-        selection |= {"name": name, "namespace": namespace}
-        return RestoreRequest(selection=selection, to_namespace=to_namespace)
-
-    # `--at 7d` means another time whenever it is typed.
-    assert collide(request("photos", at=1), request("photos", "home", at=2))
-    assert collide(request("photos", path=b"a"), request("./uploads", path=b"b"))
-    assert not collide(request("db", "shop"), request("db", "wiki"))
-    assert not collide(request("shop"), request("shop", to_namespace="drill"))
-    assert not collide(request("shop"), request("wiki"))
 
 
 def test_a_series_of_a_cluster_that_has_run_beside_this_one_is_no_predecessor():

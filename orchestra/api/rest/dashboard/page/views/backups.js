@@ -113,6 +113,7 @@ function RestoreDialog({ source, onStart, onClose }) {
  */
 function RestoreProgress({ started }) {
   const [watched, setWatched] = useState("");
+  const [ended, setEnded] = useState("");
   const id = started || watched;
   /** @param {AbortSignal} signal */
   const load = (signal) =>
@@ -120,11 +121,14 @@ function RestoreProgress({ started }) {
       if (!hasCode(error, 404)) throw error;
       if (id) throw new Error("the leading master has changed, which ends a restore: start it again");
     });
-  const { value, error } = useLoad(load, id, { everyMs: id ? RUN_AGAIN_MS : AGAIN_MS });
+  let everyMs = id ? RUN_AGAIN_MS : AGAIN_MS;
+  if (id && id === ended) everyMs = 0;
+  const { value, error } = useLoad(load, id, { everyMs });
   /** @type {Run | undefined} */
   const run = value;
   if (run && !run.hasEnded && !id) setWatched(run.id);
   if (!id) return null;
+  if (run?.hasEnded && id !== ended) setEnded(id);
   const { text = "starting", doneBytes = 0, totalBytes = 0 } = run?.step ?? {};
   const amount = Number(totalBytes) ? { value: Number(doneBytes), max: Number(totalBytes) } : undefined;
   const cancel = () => call("backups/v1/cancel", { method: "POST", query: { id } });
