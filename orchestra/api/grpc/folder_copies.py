@@ -14,6 +14,8 @@ from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
 from orchestra.control.agents.reports.host_folders import change_records
+from orchestra.control.controllers.framework.writes import unless_gone
+from orchestra.objects.findings.deleted_claims import why_pods_must_stay
 from orchestra.objects.findings.missing_data import in_use_remedy, restore_command, start_empty_advice
 from orchestra.objects.kinds import CONFIG_MAP, JOB, NODE, POD, name_of
 from orchestra.objects.pods.static_pods import MIRROR
@@ -313,6 +315,8 @@ async def _check_deletable(objects: ObjectStore, pods: list[core.Pod], *, force:
         why = why_needs_force(pod, job)
         if why and not force:
             raise BadRequest(why)
+    if why := await why_pods_must_stay(pods, lambda *key: unless_gone(objects.get(*key))):
+        raise BadRequest(why)
 
 
 async def delete_pods(objects: ObjectStore, pods: list[core.Pod], *, force: bool) -> None:

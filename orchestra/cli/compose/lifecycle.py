@@ -195,6 +195,7 @@ async def remove(
     is_dry_run: bool,
 ) -> None:
     """Carries a plan out, and reports each object once it and its pods are deleted."""
+    await workloads.check_keeps_data(deployed, [obj for stage in plan.stages for obj in stage])
     remaining: list[ApiObject] = []
     for stage in plan.stages:
         stopping = [name for obj in stage if isinstance(obj, Workload) for name in services_of(obj)]

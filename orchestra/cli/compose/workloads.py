@@ -10,15 +10,16 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
+from orchestra.base.errors import Forbidden, NotFound, OrchestraError, PreconditionFailed
 from orchestra.cli.compose.control.watching import pods_when
 from orchestra.cli.compose.projects import DeployedProject, Workload, is_stopped
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.compose.conversion.stopping import STOPPED, resume_patch
 from orchestra.compose.requests import JOB_LABELS
+from orchestra.objects.findings import deleted_claims
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.kinds import POD, ApiObject, kind_of
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, ApiObject, kind_of
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER
 from orchestra.objects.pods.phases import FINISHED, STOPPED_CONTAINERS
@@ -64,6 +65,30 @@ def wanted_pods(workload: Workload) -> int:
     if isinstance(workload, apps.DaemonSet):
         return workload.status.desiredNumberScheduled
     return workload.spec.replicas
+
+
+async def check_keeps_data(deployed: DeployedProject, objects: Sequence[ApiObject]) -> None:
+    """Raises OrchestraError if stopping these objects' pods would erase a claim that is not among them."""
+    client = deployed.client
+    uids = {obj.metadata.uid for obj in objects}
+    deleted = {
+        each.metadata.name: each
+        for each in (await client.list(PERSISTENT_VOLUME_CLAIM, deployed.namespace)).items
+        if each.metadata.HasField("deletionTimestamp")
+        and each.spec.volumeName
+        and each.metadata.uid not in uids
+    }
+    if not deleted:
+        return
+    for pod in _remaining_pods(await deployed.pods(), objects):
+        for claim in (deleted[name] for name in deleted_claims.held_claims(pod) if name in deleted):
+            # A user who may not read the volume cannot rule the erasure out.
+            with contextlib.suppress(Forbidden):
+                if not deleted_claims.is_doomed(
+                    claim, await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+                ):
+                    continue
+            raise OrchestraError(str(deleted_claims.finding_of(claim, pod)))
 
 
 async def stop(deployed: DeployedProject, workloads: Sequence[Workload], grace_seconds: int | None) -> None:

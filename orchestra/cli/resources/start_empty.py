@@ -15,6 +15,8 @@ from orchestra.pb import storage
 
 _POLLS_MAX: Final = 100
 _POLL_SECONDS: Final = 0.2
+# A node needs a few seconds to notice a folder that has just been created.
+_FOLDER_POLLS_MAX: Final = 25
 
 
 async def start_empty(session: Session, name: str) -> int:
@@ -24,6 +26,7 @@ async def start_empty(session: Session, name: str) -> int:
     if claim is not None and missing_data.of_claim(claim):
         if claim.status.phase == "Lost":
             raise OrchestraError(f'claim "{name}" has no volume any more: delete it, and create it again')
+        await _check_class_folder(session, claim)
         await release_claim(session.client, claim)
         await _wait_for_leader(session, name)
         session.print_line(f"persistentvolumeclaim/{name} goes on without its data")
@@ -59,6 +62,16 @@ def _chosen(name: str, records: list[FolderRecord], *, is_claim: bool) -> list[F
         for each in records
         if paths and each.path.startswith(f"{paths[0]}/") and folder_records.disk_of(each.directory) in disks
     ]
+
+
+async def _check_class_folder(session: Session, claim: storage.PersistentVolumeClaim) -> None:
+    name = claim.metadata.name
+    for _ in range(_FOLDER_POLLS_MAX):
+        if not missing_data.lacks_class_folder(claim):
+            return
+        await asyncio.sleep(_POLL_SECONDS)
+        claim = await session.client.get(PERSISTENT_VOLUME_CLAIM, session.namespace, name)
+    raise OrchestraError(f"its node has no place for an empty volume: {missing_data.of_claim(claim)}")
 
 
 async def _wait_for_leader(session: Session, name: str) -> None:

@@ -17,7 +17,8 @@ from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
 from orchestra.client.waiting.volume_tasks import ClaimedVolume, describe_progress
 from orchestra.objects import volumes
-from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.findings.deleted_claims import is_doomed, undelete_command
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
 from orchestra.objects.volumes import mirrors, snapshots
@@ -136,6 +137,12 @@ async def _start_empty(session: Session) -> int:
     return await start_empty(session, *_parse_arguments(session, "NAME"))
 
 
+async def _undelete(session: Session) -> int:
+    from orchestra.cli.resources.undelete import undelete
+
+    return await undelete(session, *_parse_arguments(session, "CLAIM"))
+
+
 async def _cancel(session: Session) -> int:
     (claim,) = _parse_arguments(session, "CLAIM")
 
@@ -191,7 +198,7 @@ def _mirror_table(volume: storage.PersistentVolume, *, headers: bool) -> str:
     return plain_table(["NODE", "REPLICA", "COMPARED", "STATUS"], [row], headers=headers)
 
 
-def _volume_row(volume: storage.PersistentVolume) -> list[str]:
+def _volume_row(volume: storage.PersistentVolume, claim: storage.PersistentVolumeClaim | None) -> list[str]:
     copies = read_copies(volume)
     spec = volume.spec
     status = volume.status.phase + (f", not copied: {copies.problem}" if copies.problem else "")
@@ -206,6 +213,8 @@ def _volume_row(volume: storage.PersistentVolume) -> list[str]:
     if source := snapshots.source_of(volume):
         problem = volume.metadata.annotations.get(snapshots.COPY_PROBLEM)
         status = f"getting a copy of {source}" + (f": waiting, {problem}" if problem else "")
+    if claim is not None and is_doomed(claim, volume):
+        status = f"Terminating, erased when its pods stop: {undelete_command(claim)} keeps it"
     is_snapshot = snapshots.is_snapshot_volume(volume)
     if is_snapshot:
         status += f", data of a VolumeSnapshot ({volume.metadata.name})"
@@ -236,8 +245,17 @@ async def _list(session: Session) -> int:
     else:
         columns = ["NAMESPACE", "CLAIM", "NODE", "CAPACITY", "CLASS", "REPLICA", "SNAPSHOTS", "STATUS"]
         found = await session.client.list(PERSISTENT_VOLUME, namespace="")
+        namespace = "" if session.options.all_namespaces else session.namespace
+        claims = {
+            it.metadata.uid: it
+            for it in (await session.client.list(PERSISTENT_VOLUME_CLAIM, namespace)).items
+        }
         # Only the volumes that Orchestra has provisioned have a node.
-        rows = sorted(_volume_row(volume) for volume in found.items if volumes.node_of(volume))
+        rows = sorted(
+            _volume_row(volume, claims.get(volume.spec.claimRef.uid))
+            for volume in found.items
+            if volumes.node_of(volume)
+        )
         empty_message = "No volumes found."
         if not session.options.all_namespaces:
             columns = columns[1:]
@@ -353,6 +371,14 @@ COMMANDS = (
                 (),
                 "orchestra volume start-empty ./data -n blog",
                 _start_empty,
+            ),
+            Command(
+                "volume undelete",
+                "Bring back a deleted claim that a pod still uses, with its data. The pod keeps running.",
+                "CLAIM",
+                (),
+                "orchestra volume undelete data-db-0",
+                _undelete,
             ),
         ),
     ),

@@ -23,6 +23,7 @@ from orchestra.compose.conversion.labels import (
 from orchestra.compose.model import Volume
 from orchestra.compose.project import KeyPath, Project
 from orchestra.objects import kinds, names, volumes
+from orchestra.objects.findings.deleted_claims import undelete_command
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
 from orchestra.objects.volumes.project_files import FILES_LABEL
@@ -164,7 +165,11 @@ class Claims:
                 )
             storage_class = stored_class if storage_class or _HAS_CLASS in stored.metadata.annotations else ""
             if stored.metadata.HasField("deletionTimestamp"):
-                context.error(path, f"the claim {name} is being deleted: try again when it is gone")
+                context.error(
+                    path,
+                    f"the claim {name} is being deleted, which erases its data once its pods stop: to keep "
+                    f"it, run {undelete_command(stored)}. Otherwise delete those pods, and try again",
+                )
         claim.spec.resources.requests["storage"].string = str(quantity_of_bytes(size))
         if not extension.size:
             annotations[volumes.UNLIMITED_SIZE] = "true"

@@ -1,10 +1,11 @@
 """Fetches the parts of the overview that no informer reports. `publisher.py` decides when."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.exposure.findings import (
     inherited_findings,
     misplaced_findings,
@@ -25,6 +26,9 @@ from orchestra.store.folder_caches import FolderCaches
 if TYPE_CHECKING:
     from orchestra.control.insight.route_rates import RouteRates
 
+# A claim that is deleted together with its workload or its namespace may be deleted before their pods are.
+_DELETION_GRACE_NS: Final = 5 * NS_PER_SECOND
+
 
 class PolledState:
     """The last result of each poll."""
@@ -43,7 +47,7 @@ class PolledState:
         self.mesh_findings: Sequence[Finding] = ()
         # What is open although nobody has asked for it.
         self.exposure_findings: Sequence[Finding] = ()
-        # The claims and folders that lack their data, each with its namespace.
+        # The claims and folders that lack their data or are about to lose it, each with its namespace.
         self.data_findings: Sequence[tuple[str, Finding]] = ()
         # The Unix time of the last scheduled backup: 0 before the first, and None if none are scheduled.
         self.backup_time: int | None = None
@@ -115,7 +119,9 @@ class PolledState:
         self.exposure_findings = tuple(found)
 
     async def poll_data(self) -> None:
-        self.data_findings = FolderCaches(self._hub.informers).missing_data_findings()
+        caches = FolderCaches(self._hub.informers)
+        erasures = caches.erasure_findings(self._hub.objects.clock.wall_ns() - _DELETION_GRACE_NS)
+        self.data_findings = [*erasures, *caches.missing_data_findings()]
 
     async def poll_sign_in(self) -> None:
         """Checks the sign-in provider, if routes depend on it."""

@@ -8,6 +8,7 @@ from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
 from orchestra.control.home.tracker import Home
 from orchestra.objects.findings.finding import Finding
+from orchestra.objects.findings.missing_data import GoodBackups
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb.ledger_v1_pb2 import Report
 
@@ -39,3 +40,4 @@ class InsightSources:
     # Returns None until the edge starts: when the cluster first has an Ingress or the Gateway CRDs.
     edge: "Callable[[], Edge | None]"
     home: Home | None = None
+    good_backups: GoodBackups | None = None

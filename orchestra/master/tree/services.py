@@ -162,7 +162,9 @@ class MasterServices:
         server = self._parts.server
         members = self._backend.members
         context = plane.controllers.context
-        sources = InsightSources(plane.hub, context.selections, lambda: plane.edge.actor, context.home)
+        sources = InsightSources(
+            plane.hub, context.selections, lambda: plane.edge.actor, context.home, self._good_backups
+        )
         masters = MastersInfo(
             own_name=self._settings.name,
             members=lambda: () if members is None else members.list_members().members,

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.matching import CONFIRMING_PATCH
-from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING, NO_CLASS_FOLDER
 from orchestra.pb import storage
 
 # The leader keeps this annotation on a claim whose provisioned volume lacks its data: a problem and a remedy,
@@ -63,6 +63,11 @@ def of_claim(claim: storage.PersistentVolumeClaim) -> Finding | None:
     problem, _, remedy = claim.metadata.annotations.get(DATA_MISSING, "").partition("\n")
     name = f"data/{claim.metadata.namespace}/{claim.metadata.name}"
     return Finding(problem, remedy, is_fatal=False, id=name, is_outage=True) if problem else None
+
+
+def lacks_class_folder(claim: storage.PersistentVolumeClaim) -> bool:
+    """Whether a claim's node has no place for its data, so that it cannot start empty there."""
+    return NO_CLASS_FOLDER in claim.metadata.annotations.get(DATA_MISSING, "")
 
 
 def waits_for_kept_volume(claim: storage.PersistentVolumeClaim) -> bool:

@@ -846,6 +846,11 @@ sections:
       by: "`volume start-empty`"
       means: With the claim's uid as its value, the claim goes on without its missing data. The leader then removes it.
       see: how-to/volumes.md#missing-data
+    orchestra.dev/undelete:
+      where: PersistentVolumeClaim
+      by: "`volume undelete`, the leader"
+      means: With a deleted claim's uid as its value, its volume is kept for the next claim of that name.
+      see: how-to/volumes.md#a-claim-deleted-by-mistake
     orchestra.dev/failure:
       where: PersistentVolume
       by: the leader

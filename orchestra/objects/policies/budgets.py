@@ -190,6 +190,14 @@ def why_eviction_refused(
     return f"budget {budget.metadata.name} needs {needed} and has {status.currentHealthy}"
 
 
+def disrupted_since_ns(pod: core.Pod) -> int:
+    """Returns the wall time at which the cluster began to terminate the pod, or 0 if it has not."""
+    found = (
+        each for each in pod.status.conditions if (each.type, each.status) == (_DISRUPTION_TARGET, "True")
+    )
+    return next((ns_of(each.lastTransitionTime) for each in found), 0)
+
+
 def mark_disrupted(pod: core.Pod, reason: str, message: str, now_ns: int) -> None:
     """Sets the pod's condition DisruptionTarget, which shows that the cluster is terminating the pod."""
     found = next((each for each in pod.status.conditions if each.type == _DISRUPTION_TARGET), None)

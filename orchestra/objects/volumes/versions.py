@@ -14,13 +14,15 @@ from orchestra.pb import storage
 
 # These are annotations of a volume. VERSION has the form GENERATION.SERIAL; see `Version`.
 VERSION: Final = "orchestra.dev/version"
-# Tells the user why to check the volume's data: a failover may have lost writes, or the store knew less than a
-# node. It stays until a user removes it.
+# Tells the user why to check the volume's data: a failover may have lost writes, or the store knew less than
+# a node. It stays until a user removes it.
 FOUND: Final = "orchestra.dev/found"
 # Why the volume's node cannot make the volume available.
 FAILURE: Final = "orchestra.dev/failure"
-# Ends the failure that a node reports for a provisioned volume whose folder is gone.
+# Follows the path in the failure that a node reports for a provisioned volume whose folder is gone.
 FOLDER_IS_MISSING: Final = " is missing: mount its disk, or restore the folder"
+# Is added to that failure if the folder of the volume's class is gone too.
+NO_CLASS_FOLDER: Final = "the node lacks the class's folder"
 
 
 class Version(NamedTuple):

@@ -29,8 +29,6 @@ from orchestra.objects.volumes import mirrors
 from orchestra.objects.volumes.copies import COPY_FOLDER, RECOVERY_FOLDER
 from orchestra.pb import storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra.store.persistence.disk import SystemDisk
-from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.pressure import disk_thresholds
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.pods.context import WorkerContext
@@ -39,6 +37,7 @@ from orchestra_agent.server.streams.call import StreamCall
 from orchestra_agent.server.streams.copier_process import Pause, run_copier
 from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.folders import make_home, why_no_class_folder
 from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
 
 # How long a command waits to become safe, or for deleted pods to stop, before it fails.
@@ -134,17 +133,21 @@ async def _until_stopped(catalog: VolumeCatalog, volume: str) -> None:
         raise OrchestraError("a deleted pod still uses the volume") from None
 
 
-def _make_home(home: Path, data_dir: Path) -> None:
-    """Makes a volume's directory.
+def check_disk(command: CopyCommand, home: Path, data_dir: Path) -> None:
+    """Raises OrchestraError if a command needs the volume's home, and its disk is not mounted. It blocks.
 
-    By default its parent is a folder in `data_dir`, which is made too. A parameter of the StorageClass can
-    name another parent. That one is not made: if it is missing, its disk may not be mounted.
+    The copier would take the missing home for one without data, and report that data as set aside or deleted.
     """
-    if home.parent == data_dir / volumes.VOLUMES_FOLDER:
-        home.parent.mkdir(DATA_DIR_MODE, exist_ok=True)
-    home.mkdir(0o700, exist_ok=True)
-    for folder in (home.parent, data_dir):
-        SystemDisk().sync_directory(folder)
+    if command.home_folder:
+        is_needed = command.verb == CopyCommand.COPY
+    elif command.verb == CopyCommand.REMOVE:
+        # A failed task also cleans up on a node that has never had the folder.
+        is_needed = volumes.DATA_FOLDER in command.folders
+    else:
+        is_needed = command.verb != CopyCommand.LOOK
+    why = why_no_class_folder(home, data_dir)
+    if why and is_needed:
+        raise OrchestraError(why)
 
 
 async def run_command(
@@ -190,6 +193,7 @@ async def run_command(
         check = CopyCommand(verb=CopyCommand.CHECK, volume=command.volume, uid=command.uid)
         await _until_safe(check, catalog, node=settings.name)
     try:
+        await asyncio.to_thread(check_disk, command, home, settings.data_dir)
         if command.home_folder:
             from orchestra_agent.server.streams.other_homes import other_home
 
@@ -198,7 +202,7 @@ async def run_command(
                 await call.send(result=CopyResult().SerializeToString())
                 return
             if command.source_home:
-                await asyncio.to_thread(_make_home, home, settings.data_dir)
+                await asyncio.to_thread(make_home, home, settings.data_dir)
         if command.measure_seconds:
             from orchestra_agent.volumes.copier.live.measuring import measure
 
@@ -206,7 +210,7 @@ async def run_command(
             await call.send(result=measured.SerializeToString())
             return
         if command.verb in (CopyCommand.RECEIVE, CopyCommand.IMPORT, CopyCommand.RECOVER):
-            await asyncio.to_thread(_make_home, home, settings.data_dir)
+            await asyncio.to_thread(make_home, home, settings.data_dir)
         # The kubelet-style eviction thresholds: the bytes and inodes that the copier must leave free.
         thresholds = disk_thresholds(home, settings.eviction) if home.is_dir() else ()
         async with contextlib.AsyncExitStack() as stack:

@@ -20,7 +20,7 @@ from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
-from orchestra.objects.volumes.versions import FOLDER_IS_MISSING
+from orchestra.objects.volumes.versions import FOLDER_IS_MISSING, NO_CLASS_FOLDER
 from orchestra.pb import storage
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra_agent.node.data_dir import DATA_DIR_MODE
@@ -45,17 +45,30 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
             # A clean-up is about to replace the folder with the symlink to the mirrored file system.
             raise VolumeFailure(f"{path} is still the folder from before the volume was mirrored")
     if not path.is_dir():
-        raise VolumeFailure(f"{path}{FOLDER_IS_MISSING}")
+        cause = f" ({NO_CLASS_FOLDER})" if why_no_class_folder(path.parent, data_dir.absolute()) else ""
+        raise VolumeFailure(f"{path}{FOLDER_IS_MISSING}{cause}")
     return path
+
+
+def why_no_class_folder(home: Path, data_dir: Path) -> str:
+    """Returns a message if the folder that a volume's class names is missing, or "". It blocks.
+
+    The agent never creates that folder: its disk may not be mounted, and the data would fill another disk.
+    """
+    if home.parent == data_dir / volumes.VOLUMES_FOLDER or home.parent.is_dir():
+        return ""
+    return (
+        f"this node has no folder {home.parent}, which the volume's class names: mount its disk. If that is "
+        "lost, create the folder on another disk, and then restore the data or start empty"
+    )
 
 
 def make_home(home: Path, data_dir: Path, mode: int = 0o700) -> None:
     """Creates a volume's home durably, unless it exists. It blocks. Raises: VolumeFailure, OSError."""
+    if why := why_no_class_folder(home, data_dir):
+        raise VolumeFailure(why)
     if home.parent == data_dir / volumes.VOLUMES_FOLDER:
         home.parent.mkdir(mode=DATA_DIR_MODE, exist_ok=True)
-    elif not home.parent.is_dir():
-        # The folder is not made here: its disk may not be mounted, and the data would fill another disk.
-        raise VolumeFailure(f"this node has no folder {home.parent}, which the volume's class names")
     home.mkdir(mode=mode, exist_ok=True)
     for folder in (home.parent, data_dir):
         SystemDisk().sync_directory(folder)

@@ -16,6 +16,7 @@ from typing import Protocol
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.objects import volumes
+from orchestra.objects.volumes.versions import NO_CLASS_FOLDER
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import storage
 from orchestra_agent.volumes.failures import VolumeFailure, describe_error
@@ -25,6 +26,8 @@ log = get_logger("agent.volumes")
 
 _RETRY_MS = 500
 _RETRY_MAX_MS = 30_000
+# While a class's folder is missing, `volume start-empty` waits briefly for the news that it is back.
+_CLASS_FOLDER_RETRY_MS = 2000
 
 
 class VolumeFolders(Protocol):
@@ -128,7 +131,8 @@ class VolumeProvisioner:
                     self._catalog.fail(name, why)
                     log.warning("a volume has failed", volume=name, why=why)
                     self._report(wire.VolumeReport(name=name, uid=volume.metadata.uid, failure=why))
-                await self._wait_for_update(volume, backoff.next_ms() / 1000)
+                delay_ms = _CLASS_FOLDER_RETRY_MS if NO_CLASS_FOLDER in why else backoff.next_ms()
+                await self._wait_for_update(volume, delay_ms / 1000)
             else:
                 self._reconciled[name] = volume
 

@@ -64,6 +64,7 @@ async def stop_services(
     selected = {each.metadata.uid: each for each in snapshot.workloads(services)}
     names = {uid: requests.container_names(each, services) for uid, each in selected.items()}
     active = [each for each in selected.values() if not workloads.is_finished(each)]
+    await workloads.check_keeps_data(deployed, active)
     await send(
         deployed, (p for each in active for p in requests.hold_patches(each, names[each.metadata.uid]))
     )

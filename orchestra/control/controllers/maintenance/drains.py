@@ -138,10 +138,13 @@ class Drainer:
             pods=[_describe(pod, step.held.get(pod.metadata.uid, "")) for pod in step.pods],
             failures=drain_blocker_lines([*step.pods, *daemons], request),
         )
+        for pod in step.pods:
+            progress.failures.extend(str(each) for _, each in self._volumes.caches.pending_erasures(pod))
         if daemons and request.ignore_daemonsets:
             progress.warnings.append(f"ignoring DaemonSet-managed Pods: {', '.join(map(name_of, daemons))}")
         if request.mode != DrainRequest.EVICT:
             running = [pod for pod in pods if not is_finished(pod)]
+            running = [pod for pod in running if not self._volumes.caches.pending_erasures(pod)]
             progress.immovable.update(
                 mobility.immovable_applications(cluster, running, obeys_budgets=not request.disable_eviction)
             )

@@ -29,6 +29,8 @@ from orchestra.objects.kinds import (
     Kind,
     ObjectT,
 )
+from orchestra.objects.policies.budgets import disrupted_since_ns
+from orchestra.objects.times import ns_of
 from orchestra.objects.volumes.matching import (
     UNBOUND,
     claim_key,
@@ -66,6 +68,8 @@ class BinderReconciler:
         self._caches = caches = VolumeCaches(context.informers)
         self._nodes = context.informers.of(NODE)
         self.informers = (*caches.informers, self._nodes)
+        # The uids of the deleted claims with a disrupted pod, which may be gone before they are reconciled.
+        self._disrupted: set[str] = set()
         caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
         caches.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [volumes.link_source(volume)])))
         caches.claims.add_index(_BY_POPULATION, lambda claim: list(filter(None, [population_id(claim)])))
@@ -91,11 +95,16 @@ class BinderReconciler:
             pod = latest(old, new)
             for name in volumes.claim_names(pod):
                 self.queue.add((pod.metadata.namespace, name))
+                claim = self._caches.claims.get(pod.metadata.namespace, name)
+                if claim is not None and _was_disrupted_since_deletion(claim, pod):
+                    self._disrupted.add(claim.metadata.uid)
 
     def _claim_changed(
         self, old: storage.PersistentVolumeClaim | None, new: storage.PersistentVolumeClaim | None
     ) -> None:
         claim = latest(old, new)
+        if new is None:
+            self._disrupted.discard(claim.metadata.uid)
         self._enqueue([claim, *self._caches.volumes_for(claim_key(claim))])
         self._enqueue(self._caches.claims.by_index(_BY_POPULATION, claim.metadata.uid))
 
@@ -188,6 +197,8 @@ class BinderReconciler:
             node=self._nodes.get("", node or self._node_of_populated_claim(claim)),
             users=[pod.metadata.name for pod in users],
             nodes=self._nodes.list,
+            is_disrupted=claim.metadata.uid in self._disrupted
+            or any(_was_disrupted_since_deletion(claim, pod) for pod in pods),
             is_referenced=any(
                 not is_finished(pod) and not volumes.is_foreign_ephemeral_claim(claim, pod) for pod in pods
             ),
@@ -247,6 +258,13 @@ def _may_mount_volumes(pod: core.Pod) -> bool:
     return bool(pod.spec.nodeName) and not is_finished(pod)
 
 
-def _stage(pod: core.Pod) -> tuple[str, bool]:
+def _was_disrupted_since_deletion(claim: storage.PersistentVolumeClaim, pod: core.Pod) -> bool:
+    # The claim of an ephemeral volume is meant to end with its pod.
+    names = (each.volumeSource.persistentVolumeClaim.claimName for each in pod.spec.volumes)
+    deleted_ns = ns_of(claim.metadata.deletionTimestamp)
+    return 0 < deleted_ns <= disrupted_since_ns(pod) and claim.metadata.name in names
+
+
+def _stage(pod: core.Pod) -> tuple[str, bool, int]:
     """Returns the changeable facts about a pod on which the plans of its claims depend."""
-    return pod.spec.nodeName, is_finished(pod)
+    return pod.spec.nodeName, is_finished(pod), disrupted_since_ns(pod)

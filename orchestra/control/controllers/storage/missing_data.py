@@ -149,6 +149,11 @@ class MissingDataReconciler:
             )
             return False
         former = volumes.node_of(lost)
+        if missing_data.lacks_class_folder(claim) and self._nodes.get("", former) is not None:
+            # The request is dropped, so that it does not take effect when the folder appears.
+            self._recorder.record(claim, "Warning", "DataMissing", "starting empty needs the class's folder")
+            await self._annotate(claim, claim.metadata.annotations[DATA_MISSING])
+            return False
         pods = self._caches.pods_using(matching.claim_key(claim))
         namespace = claim.metadata.namespace
         # The pods' other claims decide where this one may be.

@@ -167,6 +167,7 @@ class VolumeObserver:
             is_in_topology=lambda node: (
                 storage_class is None or is_in_topology(storage_class, node.metadata.labels)
             ),
+            why_pods_must_stay=self.caches.why_pods_must_stay,
             storage_class=partial(self.caches.classes.get, ""),
             job_of=self.job_of,
             mirror_report=partial(self._context.liveness.mirror_report, volume.metadata.uid),

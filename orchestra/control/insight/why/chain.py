@@ -59,6 +59,7 @@ from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.attachment_caches import AttachmentCaches
 from orchestra.store.informer import BY_CONTROLLER, Informers
 from orchestra.store.objects import ObjectStore
+from orchestra.store.volume_caches import VolumeCaches
 
 # The most groups of unhealthy pods to explain for a workload.
 _POD_GROUPS_MAX: Final = 3
@@ -124,7 +125,28 @@ class CauseChain:
         }
         if (explainer := explainers.get(kind_of(obj))) is not None:
             await explainer(obj, 0)  # The depth of the tree's root is 0.
+            await self._warn_of_erasures(obj)
         return pb.Explanation(steps=self._steps)
+
+    async def _warn_of_erasures(self, obj: ApiObject) -> None:
+        """Adds the deleted claims that an object's pods hold. Those are healthy, so no step leads there."""
+        namespace = obj.metadata.namespace
+        if not namespace or not self._steps or not await self._permissions.may_list(kinds.POD, namespace):
+            return
+        caches = VolumeCaches(self._informers)
+        name = ObjectName.of(obj)
+        findings = {
+            ObjectName.of(claim): finding
+            for pod in caches.pods_with_claims()
+            if pod.metadata.namespace == namespace
+            for claim, finding in caches.pending_erasures(pod)
+            if name in (ObjectName.of(claim), ObjectName.of(pod), application_of_pod(pod, self._find))
+        }
+        for claim_name, finding in findings.items():
+            if claim_name != name:
+                self._steps.append(pb.Step(depth=1, ref=claim_name.ref, text="Being deleted."))
+            self._steps[0].state = self._steps[-1].state = pb.BAD
+            _add_findings(self._steps[-1], [finding])
 
     async def _find_if_visible(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         return (

@@ -5,12 +5,13 @@ from itertools import zip_longest
 from typing import Final
 
 from orchestra.control.agents.deleted_pods import find_deleted_pods
-from orchestra.control.agents.hub import AgentHub
+from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
 from orchestra.control.insight.formatting import command, did_you_mean, sentence
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.refs import ObjectName
 from orchestra.control.insight.route_checks.sockets import PodId, SocketCache
 from orchestra.control.insight.route_checks.target_ports import ProbedEndpoint
+from orchestra.control.insight.sources import InsightSources
 from orchestra.control.insight.why.mistakes import Symptoms, find_mistake
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.objects import kinds
@@ -21,6 +22,7 @@ from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
+from orchestra.store.volume_caches import VolumeCaches
 
 _LOG_LINES: Final = 8
 _SOCKETS_MAX_AGE_SECONDS: Final = 60.0
@@ -30,9 +32,10 @@ _SOCKETS_WAIT_SECONDS: Final = 1.0
 class RootCauses:
     """Completes one explanation, with what its caller may read."""
 
-    def __init__(self, hub: AgentHub, sockets: SocketCache, permissions: CallerPermissions) -> None:
-        self._hub = hub
-        self._informers = hub.informers
+    def __init__(self, sources: InsightSources, sockets: SocketCache, permissions: CallerPermissions) -> None:
+        self._hub = sources.hub
+        self._good_backups = sources.good_backups
+        self._informers = sources.hub.informers
         self._sockets = sockets
         self._permissions = permissions
 
@@ -109,7 +112,14 @@ class RootCauses:
         kind = kinds.PERSISTENT_VOLUME_CLAIM
         claim = self._informers.find(kind, step.ref.namespace, step.ref.name)
         if claim is None:
-            step.advice.add(text=await self._missing_advice(kind, step.ref.namespace, step.ref.name))
+            namespace = step.ref.namespace
+            name = step.ref.name
+            kept = VolumeCaches(self._informers).volumes_for(f"{namespace}/{name}")
+            backups = await self._good_backups(namespace) if self._good_backups else ()
+            advice = absent_claim_advice(namespace, name, kept, backups)
+            step.advice.add(
+                text=sentence(advice) if advice else await self._missing_advice(kind, namespace, name)
+            )
         elif not claim.spec.volumeName and await self._permissions.may_list(kinds.STORAGE_CLASS):
             classes = sorted(self._informers.of(kinds.STORAGE_CLASS).names())
             if classes and claim.spec.storageClassName not in ("", *classes):

@@ -70,7 +70,7 @@ class RouteChain(CauseChain):
         # The Services whose pods have been explained already.
         self._explained_services: set[ObjectName] = set()
         self._hub = sources.hub
-        self._root_causes = RootCauses(sources.hub, self._sockets, permissions)
+        self._root_causes = RootCauses(sources, self._sockets, permissions)
         # The nodes' request rates, which are fetched when they are first needed.
         self._rates: RouteRates | None = None
 

@@ -1,8 +1,9 @@
 """Puts a volume's data from a backup into a PersistentVolumeClaim, which it creates if necessary."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from orchestra.base.errors import AlreadyExists, NotFound, OrchestraError, PreconditionFailed
@@ -20,6 +21,7 @@ from orchestra.master.backups.restoring.sources import SavedSources, full_copy, 
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
+from orchestra.objects.findings.deleted_claims import ends_with_claim, held_claims
 from orchestra.objects.kinds import (
     JOB,
     NAMESPACE,
@@ -29,7 +31,6 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.pods.phases import FINISHED
-from orchestra.objects.volumes import csi
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.workloads.replacements import job_name_of, why_needs_force
 from orchestra.pb import core, storage
@@ -132,7 +133,21 @@ async def check_replaceable(restore: Restore, claim: ClaimedVolume) -> None:
                 await claim.client.has_volume(live.spec.volumeName)
 
 
-async def _delete_pods(claim: ClaimedVolume, pods: Iterable[core.Pod]) -> None:
+async def _retain_if_deleted(claim: ClaimedVolume) -> None:
+    live = await find_claim(claim)
+    if live is not None and live.metadata.HasField("deletionTimestamp") and live.spec.volumeName:
+        name = live.spec.volumeName
+        patch = {"spec": {"persistentVolumeReclaimPolicy": "Retain"}}
+        await claim.client.patch(PERSISTENT_VOLUME, "", name, patch, "merge")
+        claim.report(
+            f"claim {claim.namespace}/{claim.name} was deleted: persistentvolume {name} keeps its data"
+        )
+
+
+async def _delete_pods(claim: ClaimedVolume, pods: Sequence[core.Pod]) -> None:
+    # These pods may also be all that keeps other deleted claims from being erased.
+    for name in sorted({name for pod in pods for name in held_claims(pod)} - {claim.name}):
+        await _retain_if_deleted(replace(claim, name=name))
     for metadata in (pod.metadata for pod in pods):
         with suppress(NotFound, PreconditionFailed):
             await claim.client.delete(POD, metadata.namespace, metadata.name, uid=metadata.uid)
@@ -146,12 +161,7 @@ def is_recreated(volume: storage.PersistentVolume, saved: SavedVolume) -> bool:
 async def finish_deletion(claim: ClaimedVolume, live: storage.PersistentVolumeClaim) -> None:
     """Stops the pods that keep a deleted claim in place, and waits until it is gone. Its volume stays."""
     pods = await _started_pods(claim)
-    if name := live.spec.volumeName:
-        patch = {"spec": {"persistentVolumeReclaimPolicy": "Retain"}}
-        await claim.client.patch(PERSISTENT_VOLUME, "", name, patch, "merge")
-        claim.report(
-            f"claim {claim.namespace}/{claim.name} was deleted: persistentvolume {name} keeps its data"
-        )
+    await _retain_if_deleted(claim)
     await _delete_pods(claim, pods)
     seconds = _DELETION_SECONDS + max((pod.spec.terminationGracePeriodSeconds for pod in pods), default=0)
     try:
@@ -209,11 +219,6 @@ async def offer_volume(restore: Restore, stored: StoredObjects, claim: storage.P
             f'Warning: claim "{reference.name}" will wait for its persistentvolume "{name}", '
             f"which {obstacle}."
         )
-
-
-def ends_with_claim(volume: storage.PersistentVolume) -> bool:
-    has_provisioner = csi.is_csi(volume) or volumes.PROVISIONED_BY in volume.metadata.annotations
-    return has_provisioner and volume.spec.persistentVolumeReclaimPolicy == "Delete"
 
 
 async def _create_volume(

@@ -18,6 +18,7 @@ from orchestra.master.backups.restoring.sources import SavedSources, full_copy, 
 from orchestra.master.backups.restoring.workloads import readable
 from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.objects import volumes
+from orchestra.objects.findings.deleted_claims import ends_with_claim
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.volumes.claim_sources import is_mounted_storage
@@ -51,7 +52,7 @@ class StorageRestore:
     def _can_rebind(self, saved: SavedVolume) -> bool:
         old = self._old_volume(saved)
         is_in_place = self._claim(saved).namespace == saved.namespace
-        return old is not None and is_in_place and not claims.ends_with_claim(old)
+        return old is not None and is_in_place and not ends_with_claim(old)
 
     async def _new_class(self, saved: SavedVolume) -> storage.StorageClass | None:
         old = self._old_volume(saved)

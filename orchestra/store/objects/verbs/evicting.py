@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, cast
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
 from orchestra.objects.copying import copy_of
+from orchestra.objects.findings.deleted_claims import why_pods_must_stay
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
@@ -78,8 +79,12 @@ class Evictor:
     ) -> DeleteWrite:
         """Returns the request that deletes a pod and updates its budgets.
 
-        Raises: TooManyRequests if a budget forbids the eviction; BadRequest.
+        Raises: TooManyRequests if a budget forbids the eviction, or if it would erase a claim; BadRequest.
         """
+        # What cannot wait, such as a preemption, goes ahead, and the binder keeps the claim's data.
+        why = "" if cause.is_delete else await why_pods_must_stay([pod], self._read)
+        if why:
+            raise TooManyRequests(why)
         request = DeleteWrite(
             POD,
             obj=copy_of(pod),

@@ -24,6 +24,7 @@ from orchestra.control.controllers.storage.plans.volumes import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
+from orchestra.objects.findings import deleted_claims
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import csi, matching, snapshots
 from orchestra.objects.volumes.mirror_support import why_no_pair, why_unsupported
@@ -66,6 +67,8 @@ class ClaimObserved:
     is_referenced: bool = False
     # The annotation ACCESS that `named_volume` should have, or "".
     access: str = ""
+    # Whether the cluster itself has stopped one of the claim's pods since the claim's deletion.
+    is_disrupted: bool = False
     # The wall time.
     now_ns: int = 0
 
@@ -104,6 +107,10 @@ def _is_given_away(claim: Claim, volume: Volume | None) -> bool:
 def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep()
+    if claim.metadata.annotations.get(deleted_claims.UNDELETE) == claim.metadata.uid:
+        return _keep_volume(claim, observed)
+    if observed.is_disrupted and deleted_claims.is_doomed(claim, observed.named_volume):
+        return BinderStep("update", with_annotation(claim, deleted_claims.UNDELETE, claim.metadata.uid))
     if observed.users:
         return BinderStep(
             event=("Normal", "InUse", f"the claim stays until the pod {min(observed.users)} is gone")
@@ -116,6 +123,17 @@ def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
         is_recorded = volume.metadata.annotations.get(CLAIM_DELETED) == claim_deleted_value(volume)
         if volume.spec.claimRef.uid == claim.metadata.uid and not is_recorded:
             return BinderStep("update", with_annotation(volume, CLAIM_DELETED, claim_deleted_value(volume)))
+    return BinderStep("update", without_finalizer(claim, volumes.CLAIM_PROTECTION))
+
+
+def _keep_volume(claim: Claim, observed: ClaimObserved) -> BinderStep:
+    """Reserves a deleted claim's volume for the next claim of its name, and lets the claim go at once."""
+    for volume in observed.reserved:
+        if volume.spec.claimRef.uid == claim.metadata.uid:
+            kept = without_annotations(volume, CLAIM_DELETED)
+            kept.spec.claimRef.ClearField("uid")
+            message = f"the volume {volume.metadata.name} keeps the data for the next claim of this name"
+            return BinderStep("update", kept, ("Warning", "DataKept", message))
     return BinderStep("update", without_finalizer(claim, volumes.CLAIM_PROTECTION))
 
 

@@ -11,7 +11,7 @@ from orchestra.objects.volumes import matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.objects.volumes.host_paths import is_within
-from orchestra.objects.volumes.versions import FAILURE, advance
+from orchestra.objects.volumes.versions import FAILURE, NO_CLASS_FOLDER, advance
 from orchestra.pb import storage
 
 
@@ -54,6 +54,13 @@ def lost_volume_text(
         command = f"orchestra volume restore {claim.name} {newest.name} -n {claim.namespace}{target}"
         kept = f"restore its copy of {_time_text(newest.time)} on node {newest.node} with `{command}`"
     remedy = missing_data.remedy(claim.namespace, claim.name, [step, kept], _backup_time(claim.name, backups))
+    if has_node and NO_CLASS_FOLDER in volume.metadata.annotations[FAILURE]:
+        folder = volumes.home_of(volume).rpartition("/")[0]
+        why += f", and {NO_CLASS_FOLDER} {folder}"
+        remedy += (
+            f". Before you restore it or start empty, create {folder} on node {node}, on a new disk. A "
+            "restore can also go `--to` another node that has this folder"
+        )
     return f"claim {claim.namespace}/{claim.name} lacks its data: {why}\n{remedy}"
 
 
@@ -93,6 +100,26 @@ def deleted_volume_text(claim: storage.PersistentVolumeClaim, backups: Iterable[
     restore = f"delete the claim and restore {backup} with {missing_data.restore_command(namespace, name)}"
     remedy = f"create that volume again, or {restore}. To go on without the data, create the claim again"
     return f"claim {namespace}/{name} lacks its data: {why}\n{remedy}"
+
+
+def absent_claim_advice(
+    namespace: str, name: str, kept: Iterable[storage.PersistentVolume], backups: Iterable[GoodBackup]
+) -> str:
+    """Returns how a claim that no longer exists gets its data back, or "" if no data is known.
+
+    kept: the volumes whose claimRef names the claim.
+    """
+    create = "create the claim again, as with `orchestra compose up` or `orchestra apply`"
+    for volume in kept:
+        title = f"the volume {volume.metadata.name} keeps its data"
+        if not volume.spec.claimRef.uid:
+            return f"{title}: {create}"
+        if volume.spec.persistentVolumeReclaimPolicy == "Retain":
+            return f"{title}: run {missing_data.confirm_command(volume)}, and then {create}"
+    if taken := _backup_time(name, backups):
+        command = missing_data.restore_command(namespace, name)
+        return f"restore its last good backup, of {taken}, with {command}. A new claim would start empty"
+    return ""
 
 
 def provide_again(volume: storage.PersistentVolume, node: str) -> None:

@@ -2,11 +2,12 @@
 
 import pytest
 
+from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
 from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra_agent.server.streams.volume_copies import why_unsafe
+from orchestra_agent.server.streams.volume_copies import check_disk, why_unsafe
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 
@@ -61,3 +62,24 @@ def test_objections_for_a_volume_on_n1(fields, node, state, why):
     if "used" in state:
         catalog.use("pod", {"v"})
     assert why_unsafe(CopyCommand(**{"volume": "v", "uid": "u"} | fields), catalog, node) == why
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"verb": "RETIRE"},
+        {"verb": "REMOVE", "folders": ["data"]},
+        {"verb": "RECOVER"},
+        {"verb": "SEND"},
+        {"verb": "COPY", "home_folder": "volumes"},
+    ],
+)
+def test_a_command_fails_until_the_disk_of_the_class_is_mounted(fields, tmp_path):
+    home = tmp_path / "ssd" / "v"
+    with pytest.raises(OrchestraError, match="mount its disk"):
+        check_disk(CopyCommand(**fields), home, tmp_path)
+    check_disk(CopyCommand(verb="REMOVE", folders=["copy"]), home, tmp_path)
+    check_disk(CopyCommand(verb="RECEIVE", home_folder="volumes"), home, tmp_path)
+    check_disk(CopyCommand(**fields), tmp_path / "volumes" / "v", tmp_path)
+    home.parent.mkdir()
+    check_disk(CopyCommand(**fields), home, tmp_path)

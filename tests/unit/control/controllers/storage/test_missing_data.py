@@ -13,7 +13,7 @@ from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSIST
 from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import Copies, Copy, write_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
-from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING, NO_CLASS_FOLDER
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import apps, batch, core, storage
 from orchestra.store.events import EventRecorder
@@ -248,3 +248,15 @@ async def test_a_full_quota_leaves_no_folder_unrecorded(world: World) -> None:
     record = FolderRecord("n1", "/srv/db")
     await change_records(world.objects, "default", lambda it: folder_records.put(it, record))
     assert folder_records.read_records(await world.objects.get(CONFIG_MAP, "default", RECORDS)) == [record]
+
+
+async def test_a_claim_cannot_start_empty_without_the_folder_of_its_class(world: World) -> None:
+    name = await provided_claim(world)
+    await annotate(world, name, {FAILURE: f"/ssd/data{FOLDER_IS_MISSING} ({NO_CLASS_FOLDER})"})
+    assert "Before you restore it or start empty, create" in await finding(world)
+    await world.objects.mutate(
+        *CLAIM, lambda it: it.metadata.annotations.update({START_EMPTY: it.metadata.uid})
+    )
+    claim = await world.until(*CLAIM, lambda it: START_EMPTY not in it.metadata.annotations)
+    assert missing_data.lacks_class_folder(claim)
+    assert volumes.PROVIDED in (await world.objects.get(PERSISTENT_VOLUME, "", name)).metadata.annotations

@@ -222,6 +222,8 @@ class VolumeObserved:
     refuses_copy: Callable[[Sequence[core.Pod], str, str], bool] = lambda pods, holder, node: False
     # Returns whether the allowedTopologies of the volume's class include a node.
     is_in_topology: Callable[[core.Node], bool] = lambda node: True
+    # Returns which deleted claim would be erased if these pods stopped, or "".
+    why_pods_must_stay: Callable[[Sequence[core.Pod]], str] = lambda pods: ""
     storage_class: Callable[[str], storage.StorageClass | None] = lambda name: None
     job_of: Callable[[core.Pod], batch.Job | None] = lambda pod: None
     # Returns a connected node's latest report about its copy of this mirrored volume, or None.

@@ -14,17 +14,19 @@ from orchestra.control.controllers.storage.plans.copies import cleanup, failover
 from orchestra.control.controllers.storage.plans.copies.model import CopyStep, VolumeObserved, Wait
 from orchestra.objects import volumes
 from orchestra.objects.volumes import links
-from orchestra.objects.volumes.copies import ASKED, CONVERT, MOVE, RECLASS, RESTORE
+from orchestra.objects.volumes.copies import ASKED, CONVERT, INSTALLING, MOVE, RECLASS, RESTORE
 
 
 def _plan_task(observed: VolumeObserved) -> CopyStep:
     copies = observed.copies()
     task = copies.task
-    is_new_relocation = (
-        task is not None and task.stage == ASKED and task.verb in (MOVE, RESTORE, CONVERT, RECLASS)
-    )
-    if is_new_relocation and links.why_fixed(observed.volume):
-        return tasks.give_up(observed, links.why_fixed(observed.volume))
+    if task is not None and task.verb in (MOVE, RESTORE, CONVERT, RECLASS):
+        if task.stage == ASKED and links.why_fixed(observed.volume):
+            return tasks.give_up(observed, links.why_fixed(observed.volume))
+        # A claim may also be deleted during the copy. In the stage INSTALLING, the pods have stopped already.
+        why = observed.why_pods_must_stay(observed.pods)
+        if why and task.stage != INSTALLING:
+            return tasks.give_up(observed, why)
     if task is not None and task.verb in (MOVE, RECLASS) and task.name:
         from orchestra.control.controllers.storage.plans.copies import class_moves
 

@@ -1,0 +1,110 @@
+"""Only its owner erases a deleted claim that a pod still uses, and the claim can be brought back."""
+
+import asyncio
+
+import pytest
+
+from orchestra.base.errors import TooManyRequests
+from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
+from orchestra.control.insight.permissions import CallerPermissions
+from orchestra.control.insight.why.chain import CauseChain
+from orchestra.objects import volumes
+from orchestra.objects.findings.deleted_claims import UNDELETE
+from orchestra.objects.findings.missing_data import GoodBackup
+from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.volumes.copies import read_copies
+from orchestra.pb import core
+from orchestra.store.objects.verbs.evicting import EvictionCause
+from orchestra.store.volume_caches import VolumeCaches
+from tests.unit.control.controllers.cluster import World
+from tests.unit.control.controllers.maintenance.test_drains import preview
+from tests.unit.control.controllers.storage.test_missing_data import CLAIM, claim_of_size, provided_claim
+from tests.unit.control.controllers.storage.test_volume_copies import Site, running, site
+from tests.unit.control.insight.test_csi_explanations import no_advice
+
+__all__ = ["site"]
+
+DB = POD, "default", "db"
+REMEDY = "orchestra volume undelete"
+
+
+async def held_claim(world: World) -> str:
+    """Deletes a claim that the pod db uses, and returns the name of its volume."""
+    name = await provided_claim(world)
+    spec = {"nodeName": "n1", "containers": [{"name": "c", "command": ["true"]}]}
+    pod = core.Pod(metadata={"namespace": "default", "name": "db"}, spec=spec)
+    pod.spec.volumes.add(name="data").volumeSource.persistentVolumeClaim.claimName = "data"
+    await world.objects.create(pod)
+    await world.settle()
+    await world.objects.delete(*CLAIM)
+    await world.settle()
+    return name
+
+
+async def assert_next_claim_gets(world: World, name: str) -> None:
+    await world.gone(*CLAIM)
+    await world.settle()
+    volume = await world.objects.get(PERSISTENT_VOLUME, "", name)
+    assert not volumes.is_marked_for_erasure(volume)
+    assert "keeps its data" in absent_claim_advice("default", "data", [volume], [GoodBackup("data", 1)])
+    await world.objects.create(claim_of_size("1Gi"))
+    await world.until(*CLAIM, lambda claim: claim.spec.volumeName == name)
+
+
+async def test_it_is_reported_and_not_evicted_until_it_is_undeleted(world: World) -> None:
+    name = await held_claim(world)
+    caches = VolumeCaches(world.informers)
+    assert not caches.erasure_findings(deleted_before_ns=1)
+    ((_, finding),) = caches.erasure_findings(world.clock.wall_ns() + 1)
+    assert REMEDY in finding.remedy
+    for key in (DB, CLAIM):
+        chain = CauseChain(world.objects, world.informers, CallerPermissions(), no_advice)
+        assert REMEDY in str(await chain.explain(await world.objects.get(*key)))
+    with pytest.raises(TooManyRequests, match=REMEDY):
+        await world.objects.evict("default", "db")
+    await world.objects.mutate(*CLAIM, lambda it: it.metadata.annotations.update({UNDELETE: it.metadata.uid}))
+    await assert_next_claim_gets(world, name)
+    assert not (await world.objects.get(*DB)).metadata.HasField("deletionTimestamp")
+    await world.objects.evict("default", "db")
+
+
+async def test_a_disruption_that_cannot_wait_keeps_the_data(world: World) -> None:
+    name = await held_claim(world)
+    await world.objects.evict(
+        "default", "db", None, EvictionCause("PreemptionByScheduler", "", is_delete=True)
+    )
+    await assert_next_claim_gets(world, name)
+
+
+async def test_deleting_the_pod_erases_it_and_leaves_the_backup(world: World) -> None:
+    name = await held_claim(world)
+    world.dead.add("n1")
+    await world.objects.delete(*DB)
+    await world.until(*DB, lambda pod: pod.metadata.HasField("deletionTimestamp"))
+    assert not VolumeCaches(world.informers).erasure_findings(world.clock.wall_ns() + 1)
+    world.revive_node("n1")
+    volume = await world.until(PERSISTENT_VOLUME, "", name, volumes.is_marked_for_erasure)
+    advice = absent_claim_advice("default", "data", [volume], [GoodBackup("data", 86400)])
+    assert "of 1970-01-02 00:00 UTC, with `orchestra backup restore volume/data -n default`" in advice
+
+
+@pytest.mark.parametrize("deleted", "ab")
+@pytest.mark.parametrize("during_the_copy", [False, True])
+async def test_no_move_or_drain_stops_the_pod(site: Site, deleted: str, during_the_copy: bool) -> None:
+    await running(site, a="once", b="once")
+    await site.objects.mutate(
+        PERSISTENT_VOLUME, "", deleted, lambda it: setattr(it.spec, "persistentVolumeReclaimPolicy", "Delete")
+    )
+    await site.objects.mutate(
+        PERSISTENT_VOLUME_CLAIM, "default", deleted, lambda it: it.metadata.finalizers.append("test/held")
+    )
+    site.copy_seconds = 100
+    if during_the_copy:
+        await site.move("a", "n2")
+    await site.objects.delete(PERSISTENT_VOLUME_CLAIM, "default", deleted)
+    if not during_the_copy:
+        await site.move("a", "n2")
+    await asyncio.sleep(300)
+    assert REMEDY in read_copies(await site.volume("a")).ended.message
+    assert not (await site.objects.get(*DB)).metadata.HasField("deletionTimestamp")
+    assert REMEDY in (await preview(site)).failures[0]
