@@ -7,27 +7,24 @@ Source: fanotify(7), FAN_REPORT_FID; open_by_handle_at(2).
 
 import ctypes
 import errno
-import fcntl
 import os
 import struct
-import termios
 from typing import Final
 
+from orchestra_agent.volumes.copier.live.inotify import LIBC, QUEUE_OVERFLOW, read_queued
 from orchestra_agent.volumes.copier.tree import handle_of
 
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
 # FAN_CLOEXEC, FAN_NONBLOCK and FAN_REPORT_FID.
 _INIT_FLAGS: Final = 0x203
 # FAN_MARK_ADD and FAN_MARK_FILESYSTEM.
 _MARK_FLAGS: Final = 0x101
 # FAN_ATTRIB, which includes a change of the number of links, and FAN_CLOSE_WRITE.
 _MASK: Final = 0xC
-_FAN_Q_OVERFLOW: Final = 0x4000
 # An event's length and mask. Its `struct file_handle` follows a header and the file system's id.
 _EVENT: Final = struct.Struct("I4xQ")
 _HANDLE_OFFSET: Final = 36
-_FIXED_BYTES: Final = 24
-_EVENT_BYTES_MAX: Final = 256
+# The kernel counts only an event's fixed 24 bytes, of at most 256.
+_SIZE_FACTOR: Final = 11
 
 
 class InodeWatch:
@@ -40,8 +37,8 @@ class InodeWatch:
     def start(self, root_fd: int) -> None:
         """Watches the file system of a directory, if that is possible."""
         self._mount_fd = os.open(handle_of(root_fd), os.O_RDONLY | os.O_DIRECTORY)
-        self._fd = _LIBC.fanotify_init(_INIT_FLAGS, os.O_RDONLY)
-        if self._fd < 0 or _LIBC.fanotify_mark(
+        self._fd = LIBC.fanotify_init(_INIT_FLAGS, os.O_RDONLY)
+        if self._fd < 0 or LIBC.fanotify_mark(
             self._fd, _MARK_FLAGS, ctypes.c_uint64(_MASK), self._mount_fd, None
         ):
             self.close()
@@ -56,21 +53,18 @@ class InodeWatch:
         """Returns the inode numbers since the last call, or None if some may be missing."""
         if self._fd < 0:
             return None
-        # The kernel counts only the events' fixed parts. A loop might never catch up with busy writers.
-        queued = ctypes.c_int()
-        fcntl.ioctl(self._fd, termios.FIONREAD, queued)
-        data = os.read(self._fd, queued.value // _FIXED_BYTES * _EVENT_BYTES_MAX) if queued.value else b""
+        data = read_queued(self._fd, _SIZE_FACTOR)
         handles = set()
         offset = 0
         while offset < len(data):
             length, mask = _EVENT.unpack_from(data, offset)
-            if mask & _FAN_Q_OVERFLOW:
+            if mask & QUEUE_OVERFLOW:
                 return None
             handles.add(data[offset + _HANDLE_OFFSET : offset + length])
             offset += length
         inodes = set()
         for handle in handles:
-            fd = _LIBC.open_by_handle_at(self._mount_fd, handle, os.O_PATH | os.O_CLOEXEC)
+            fd = LIBC.open_by_handle_at(self._mount_fd, handle, os.O_PATH | os.O_CLOEXEC)
             if fd >= 0:
                 inodes.add(os.fstat(fd).st_ino)
                 os.close(fd)

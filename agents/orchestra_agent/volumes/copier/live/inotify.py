@@ -14,17 +14,28 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+LIBC: Final = ctypes.CDLL(None, use_errno=True)
+# IN_Q_OVERFLOW, which is also FAN_Q_OVERFLOW.
+QUEUE_OVERFLOW: Final = 0x4000
 # IN_MODIFY, IN_ATTRIB, IN_CLOSE_WRITE, IN_MOVED_FROM, IN_MOVED_TO, IN_CREATE, IN_DELETE and IN_EXCL_UNLINK.
 _MASK: Final = 0x3CE | 0x4000000
 _IN_MOVED_TO_OR_CREATE: Final = 0x180
 _IN_MOVE_SELF: Final = 0x800
-_IN_Q_OVERFLOW: Final = 0x4000
 _IN_ISDIR: Final = 0x40000000
 _EVENT: Final = struct.Struct("iIII")
 _PATHS_MAX: Final = 200_000
 # The kernel queues 16,384 events by default.
 _DRAIN_SECONDS: Final = 0.05
+
+
+def read_queued(fd: int, size_factor: int = 1) -> bytes:
+    """Returns the queued events, in one read. A loop might never catch up with busy writers.
+
+    size_factor: how many times larger than the kernel says they may be.
+    """
+    queued = ctypes.c_int()
+    fcntl.ioctl(fd, termios.FIONREAD, queued)
+    return os.read(fd, queued.value * size_factor) if queued.value else b""
 
 
 @dataclass
@@ -40,7 +51,7 @@ class FolderWatches:
     """Watches directories. Beyond the kernel's limits, its events are incomplete."""
 
     def __init__(self) -> None:
-        self._fd: int = _LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._fd: int = LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
         self._watches_max = 0
         with contextlib.suppress(OSError):
             # The limit is per user, and is shared with other copiers and with pods that run as root.
@@ -64,7 +75,7 @@ class FolderWatches:
         with self._lock:
             has_room = len(self._folders) < self._watches_max
             mask = _MASK if folder else _MASK | _IN_MOVE_SELF
-            watch = _LIBC.inotify_add_watch(self._fd, handle.encode(), mask) if has_room else -1
+            watch = LIBC.inotify_add_watch(self._fd, handle.encode(), mask) if has_room else -1
             if watch < 0:
                 self._watches_all = False
             else:
@@ -92,15 +103,12 @@ class FolderWatches:
     def _drain(self) -> None:
         if self._fd < 0:
             return
-        # One read of all that is queued. A loop might never catch up with busy writers.
-        queued = ctypes.c_int()
-        fcntl.ioctl(self._fd, termios.FIONREAD, queued)
-        data = os.read(self._fd, queued.value) if queued.value else b""
+        data = read_queued(self._fd)
         offset = 0
         while offset < len(data):
             watch, mask, _, length = _EVENT.unpack_from(data, offset)
             offset += _EVENT.size + length
-            if mask & (_IN_Q_OVERFLOW | _IN_MOVE_SELF) or len(self._events.paths) >= _PATHS_MAX:
+            if mask & (QUEUE_OVERFLOW | _IN_MOVE_SELF) or len(self._events.paths) >= _PATHS_MAX:
                 self._events.is_complete = False
                 continue
             name = data[offset - length : offset].rstrip(b"\0")
