@@ -80,13 +80,13 @@ class NodeAndVolumeFindings:
 
 
 def _find_node_and_volume_faults(
-    checks: Checks, nodes: Sequence[core.Node], volumes: Sequence[storage.PersistentVolume]
+    checks: Checks, nodes: Sequence[core.Node], absent: set[str], volumes: Sequence[storage.PersistentVolume]
 ) -> NodeAndVolumeFindings:
     of_nodes: list[Finding] = []
     of_volumes: list[Finding] = []
     total = pb.Amounts()
     with checks.guard("the nodes"):
-        of_nodes += node_findings(sorted(nodes, key=lambda node: node.metadata.name))
+        of_nodes += node_findings(sorted(nodes, key=lambda node: node.metadata.name), absent)
     with checks.guard("the volumes"):
         of_volumes += lost_volume_findings(volumes, {node.metadata.name for node in nodes})
         of_volumes += volume_findings(volumes)
@@ -137,8 +137,8 @@ class OverviewPublisher:
         self._has_ended = False
         # The type of the error that has ended `run`, or "".
         self._crash = ""
-        # The index's `nodes_and_volumes_version` from which `node_and_volume_findings` was computed.
-        self._findings_version = -1
+        # The index's `nodes_and_volumes_version` and the absent nodes behind `node_and_volume_findings`.
+        self._findings_version: tuple[int, set[str]] | None = None
 
     async def states(self) -> AsyncGenerator[None, None]:
         """Yields once the attributes are filled, and after each publication.
@@ -238,7 +238,7 @@ class OverviewPublisher:
         self.index.clear()
         self.index = ClusterIndex(self._hub.informers, self._clock)
         self._is_current = False
-        self._findings_version = -1
+        self._findings_version = None
 
     def _publish(self, *, is_running: bool = True) -> None:
         self._next.set_result(is_running)
@@ -306,13 +306,14 @@ class OverviewPublisher:
 
     async def _update_findings(self) -> None:
         """Recomputes the findings for nodes and volumes, if any of them has changed."""
-        version = self.index.nodes_and_volumes_version
+        nodes = self._hub.informers.of(kinds.NODE).list()
+        absent = {each.metadata.name for each in nodes if self._hub.session(each.metadata.name) is None}
+        version = self.index.nodes_and_volumes_version, absent
         if self._findings_version != version:
-            nodes = self._hub.informers.of(kinds.NODE).list()
             volumes = self._hub.informers.of(kinds.PERSISTENT_VOLUME).list()
             self.node_and_volume_findings = await compute_in_thread_if(
                 self._has_many_nodes_and_volumes,
-                lambda: _find_node_and_volume_faults(self._node_and_volume_checks, nodes, volumes),
+                lambda: _find_node_and_volume_faults(self._node_and_volume_checks, nodes, absent, volumes),
                 queue_name="insight",
             )
             self._findings_version = version

@@ -5,7 +5,7 @@ Node's condition PodNetwork, with the name of a `PathFaultType` as the reason.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
@@ -76,8 +76,11 @@ def actor_findings(tree: api.ActorsResponse) -> Iterator[Finding]:
             )
 
 
-def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
-    """Yields the faults of the nodes: one finding for each kind of fault, however many nodes have it."""
+def node_findings(nodes: Sequence[core.Node], absent: Collection[str] | None = None) -> Iterator[Finding]:
+    """Yields the faults of the nodes: one finding for each kind of fault, however many nodes have it.
+
+    absent: the nodes that are not connected to the leader. Without it, paths between nodes are not checked.
+    """
     if not nodes:
         remedy = (
             "run `orchestra agent --join STRING` on a machine; `orchestra token create` prints the string"
@@ -116,7 +119,8 @@ def node_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
     yield from _no_images_findings(ready)
     yield from _outdated_pod_findings(nodes)
     yield from _condition_findings(ready)
-    yield from path_findings(ready)
+    if absent is not None:
+        yield from path_findings(ready, absent)
     yield from _machine_id_findings(ready)
 
 

@@ -6,7 +6,7 @@ tunnel" is the VXLAN tunnel that carries pod traffic where the network cannot ro
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final, assert_never
 
 from orchestra.objects.findings.finding import Finding, abbreviate_names
@@ -82,14 +82,23 @@ def _reported_faults(nodes: Sequence[core.Node]) -> Iterator[tuple[str, PathFaul
                 yield from ((node.metadata.name, fault) for fault in faults_in(each.message))
 
 
-def path_findings(ready: Sequence[core.Node]) -> Iterator[Finding]:
+def path_findings(ready: Sequence[core.Node], absent: Collection[str]) -> Iterator[Finding]:
     """Yields the faults between the ready nodes.
 
     Both nodes of a broken path may report it. The node with the most broken paths is named as their common
     cause.
+
+    absent: the nodes that are not connected to the leader. They stay ready for a while, even if they are off.
     """
     names = {node.metadata.name for node in ready}
-    reports = [(node, fault) for node, fault in _reported_faults(ready) if fault.peer in names]
+    reports = [
+        (node, fault) for node, fault in _reported_faults(ready) if node not in absent and fault.peer in names
+    ]
+    if silent := sorted({fault.peer for _, fault in reports if fault.peer in absent}):
+        problem = f"neither the masters nor other nodes are in touch with {abbreviate_names(silent)}"
+        remedy = "check that the machine is on, and that its agent runs"
+        yield Finding(problem, remedy, is_fatal=False, id="network/absent", is_outage=True)
+    reports = [(node, fault) for node, fault in reports if fault.peer not in absent]
     # The pairs of nodes that already have a finding. The enum PathFaultType lists the most severe type first,
     # so each pair is reported only with its most severe fault.
     explained: set[frozenset[str]] = set()

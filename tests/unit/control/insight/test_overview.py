@@ -13,6 +13,7 @@ from orchestra.control.insight.publisher import OverviewPublisher
 from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
+from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
 from orchestra.pb import insight_v1_pb2 as pb
 from tests.unit.control.agents.leaders import running
 from tests.unit.store import samples
@@ -160,6 +161,36 @@ async def test_a_window_gets_only_its_own_cards_and_a_bad_one_moves_to_the_front
             assert [card.ref.name for update in seen.updates for card in update.cards] == ["n7"]
             assert [card.ref.name for card in seen.shown("nodes")] == ["n7", "n0"]
             assert (seen.whole.nodes.total, dict(seen.whole.summary.nodes)) == (10, {"WELL": 9, "BAD": 1})
+
+
+async def test_the_network_is_blamed_only_for_a_node_that_is_connected():
+    async with running() as cluster:
+        hub, objects = await cluster.leader(), cluster.objects
+        (agent,) = await cluster.connect(hub, 1)
+        await objects.create(samples.node("off"))
+
+        async def report(name, peer):
+            reason, message = describe_faults([PathFault(PathFaultType.PodAddressesDropped, peer)])
+            node = copy_of(await objects.get(NODE, "", name))
+            del node.status.conditions[:]
+            node.status.conditions.add(type="Ready", status="True")
+            node.status.conditions.add(type="PodNetwork", status="False", reason=reason, message=message)
+            await objects.update(node, subresource="status")
+
+        await report(agent.name, "off")
+        await report("off", agent.name)
+        async with board_of(hub, objects) as board, following(board) as seen:
+
+            def said():
+                return [each.text for each in seen.whole.summary.problems if each.id.startswith("network/")]
+
+            assert said() == ["Neither the masters nor other nodes are in touch with off."]
+            await objects.delete(NODE, "", "off")
+            other = (await cluster.connect(hub, 2))[1]
+            await report(other.name, agent.name)
+            await report(agent.name, other.name)
+            await asyncio.sleep(5)
+            assert ["drops pods' addresses" in each for each in said()] == [True]
 
 
 @pytest.mark.parametrize("count", [2, 210])

@@ -89,4 +89,4 @@ def test_any_faults_between_ready_nodes_are_reported(faults):
         reason, message = describe_faults(own) if own else ("Routes", "")
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         nodes.append(node(name, {"type": "Ready", "status": "True"}, network))
-    assert bool(list(node_findings(nodes))) == any(faults.values())
+    assert bool(list(node_findings(nodes, absent=()))) == any(faults.values())

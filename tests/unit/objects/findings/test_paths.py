@@ -16,7 +16,7 @@ def problems(**faults):
         network = {"type": "PodNetwork", "status": str(not own), "reason": reason, "message": message}
         conditions = [{"type": "Ready", "status": "True"}, network]
         nodes.append(core.Node(metadata={"name": name}, status={"conditions": conditions}))
-    return [finding.problem for finding in node_findings(nodes)]
+    return [finding.problem for finding in node_findings(nodes, absent=())]
 
 
 @pytest.mark.parametrize("fault_type", PathFaultType)
