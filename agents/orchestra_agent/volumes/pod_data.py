@@ -1,6 +1,5 @@
 """Checks that one pod's claims and host folders have their data, and tells the guard how it uses them."""
 
-import asyncio
 import contextlib
 import os
 from functools import partial
@@ -16,6 +15,7 @@ from orchestra.pb import core
 from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files.blocking import BlockingCalls
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes import host_folders
 from orchestra_agent.volumes.persistent_volumes.folder_places import half_restored_folder
@@ -36,10 +36,13 @@ class PodData:
         self._catalog = access.catalog
         self._guard = access.folder_guard if needs_folder_records(pod) else None
         self._is_released = False
+        self.blocking = BlockingCalls()
 
     def acquiring_host_paths(self) -> contextlib.AbstractAsyncContextManager[None]:
         """Checks and registers the pod's host paths, which the block may create."""
-        return host_folders.acquiring(self._pod, self._catalog, self._directory.data_dir, self._check_folders)
+        return host_folders.acquiring(
+            self._pod, self._catalog, self._directory.data_dir, self.blocking, self._check_folders
+        )
 
     async def _check_folders(self) -> set[str]:
         if self._guard is None or not self._has_folders():
@@ -65,7 +68,7 @@ class PodData:
             is_here = volumes.node_of(volume) and volumes.node_of(volume) == self._pod.spec.nodeName
             if is_here and volumes.PROVIDED in volume.metadata.annotations:
                 try:
-                    await asyncio.to_thread(existing_data, self._directory.data_dir, volume)
+                    await in_daemon_thread(partial(existing_data, self._directory.data_dir, volume))
                 except VolumeFailure:
                     # Only the provisioner tells the master.
                     self._catalog.check_again(volume.metadata.name)
@@ -82,7 +85,7 @@ class PodData:
                 if creates_host_paths and volume.volumeSource.HasField("hostPath"):
                     path = str(volume_root(volume, self._directory))
                     source = core.HostPathVolumeSource(path=path, type=volume.volumeSource.hostPath.type)
-                    await asyncio.to_thread(provide_host_path, source)
+                    await self.blocking.run(partial(provide_host_path, source))
 
     async def _check_whole(self) -> None:
         """Raises VolumeFailure for a volume that an interrupted restore has left as a mix."""
@@ -92,10 +95,10 @@ class PodData:
             bound = self._catalog.volume_of(namespace, claim)
             name = ""
             if path := host_folders.host_path_of(self._pod, volume, self._catalog):
-                name = await in_daemon_thread(partial(half_restored_folder, path))
+                name = await self.blocking.run(partial(half_restored_folder, path))
             elif is_persistent(volume) and not (bound and volumes.is_provisioned(bound)):
                 nfs = volume.volumeSource.nfs
-                if await in_daemon_thread(partial(self._is_half_restored, volume)):
+                if await self.blocking.run(partial(self._is_half_restored, volume)):
                     name = claim or f"{nfs.server}:{nfs.path}"
             if name:
                 command = missing_data.restore_command(namespace, name)

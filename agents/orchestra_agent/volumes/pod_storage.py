@@ -6,9 +6,11 @@ The caller repeats each failed step.
 import asyncio
 import contextlib
 from collections.abc import Callable, Container
+from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import OnDemand, actor_of
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes import claim_name
 from orchestra.pb import core
@@ -62,7 +64,7 @@ class PodStorage:
                     else OPERATIONS.storage("volume_mount", plugin_of(volume, bound))
                 )
                 with errors_with_volume_name(volume.name), timing:
-                    await asyncio.to_thread(self._persistent.provide, volume, fs_group(pod))
+                    await in_daemon_thread(partial(self._persistent.provide, volume, fs_group(pod)))
         finally:
             self._persistent.record_format_events()
 

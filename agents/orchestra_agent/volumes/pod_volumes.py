@@ -149,8 +149,11 @@ class PodVolumes:
             unsubscribe()
 
     async def _prepare_sources(self) -> None:
-        async with self.data.acquiring_host_paths() if self.data else contextlib.nullcontext():
+        if self.data is None:
             await asyncio.to_thread(self._prepare)
+            return
+        async with self.data.acquiring_host_paths():
+            await self.data.blocking.run(self._prepare)
 
     async def _provide_storage(self) -> None:
         assert self._storage is not None

@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import os
 import stat
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import private_paths
 from orchestra.base.system.disk_space import DiskBudget, format_mebibytes
@@ -40,13 +42,14 @@ async def run_command(call: StreamCall, command: CopyCommand, context: WorkerCon
     """Runs a command with a `host_folder`, and sends its result. Raises: OrchestraError."""
     try:
         only_reads = command.host_folder.is_read_only and command.verb in _READING_VERBS
-        folder = await asyncio.to_thread(_Folder, command.host_folder, context, only_reads=only_reads)
+        # The folder's file server may hang.
+        folder = await in_daemon_thread(partial(_Folder, command.host_folder, context, only_reads=only_reads))
         if folder.why_no_data and command.verb != CopyCommand.LOOK:
             raise OrchestraError(f"{command.host_folder.path}: {folder.why_no_data}")
         result = CopyResult()
         match command.verb:
             case CopyCommand.LOOK:
-                result = await asyncio.to_thread(folder.look, command)
+                result = await in_daemon_thread(partial(folder.look, command))
                 if result.host_folder.path:
                     result.displaced = await folder.why_displaced() or result.displaced
                 if command.checks_restore:
@@ -199,7 +202,7 @@ class _Folder:
             (pod, [each for each in mounts_of(pod, catalog) if each.is_writable or not only_writers])
             for pod in catalog.host_path_users.values()
         ]
-        return await asyncio.to_thread(
+        return await in_daemon_thread(
             lambda: [pod for pod, of_pod in mounts if any(each.uses(self._real) for each in of_pod)]
         )
 

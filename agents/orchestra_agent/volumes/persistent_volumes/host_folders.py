@@ -4,7 +4,6 @@ Only admitted pods reach a node, so a record proves that the namespace may use t
 are stopped. Records never expire, because they also tell where pods may have left symbolic links.
 """
 
-import asyncio
 import contextlib
 import hashlib
 import json
@@ -12,9 +11,11 @@ import os
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.objects.volumes import claim_name, host_paths
@@ -24,6 +25,7 @@ from orchestra.store.persistence.disk import SystemDisk, replace_file
 from orchestra_agent.node.data_dir import HOST_FOLDERS_FOLDER
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files.blocking import BlockingCalls
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 log = get_logger("agent.volumes")
@@ -75,13 +77,14 @@ async def acquiring(
     pod: core.Pod,
     catalog: VolumeCatalog,
     data_dir: Path,
-    check: Callable[[], Awaitable[set[str]]] | None = None,
+    blocking: BlockingCalls,
+    check: Callable[[], Awaitable[set[str]]],
 ) -> AsyncIterator[None]:
     """Registers a starting pod, whose paths the block creates.
 
     check: raises unless the paths have their data, and returns the paths that begin empty.
 
-    Raises: VolumeFailure during their restore.
+    Raises: VolumeFailure during their restore, or if one does not respond.
     """
     mounts = mounts_of(pod, catalog)
     if not mounts:
@@ -92,19 +95,19 @@ async def acquiring(
     while unchecked := catalog.held_folders - checked:
         folder = unchecked.pop()
         for mount in mounts:
-            if await asyncio.to_thread(mount.uses, folder):
+            if await blocking.run(partial(mount.uses, folder)):
                 raise VolumeFailure(f"{mount.path} is being restored from a backup")
         checked.add(folder)
     catalog.host_path_users[pod.metadata.uid] = pod
     records = FolderRecords(data_dir, pod.metadata.namespace)
-    fresh = await asyncio.to_thread(records.fresh_paths, mounts)
-    await asyncio.to_thread(records.note, mounts, is_starting=True)
-    if check is not None:
-        fresh |= await check()
+    fresh = await blocking.run(partial(records.fresh_paths, mounts))
+    await blocking.run(partial(records.note, mounts, is_starting=True))
+    fresh |= await check()
     try:
         yield
     finally:
-        await asyncio.to_thread(records.draw_origins, fresh)
+        if fresh:
+            await in_daemon_thread(partial(records.draw_origins, fresh))
 
 
 def resume(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path, *, is_running: bool) -> None:
