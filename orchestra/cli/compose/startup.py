@@ -13,7 +13,7 @@ from orchestra.cli.compose.projects import Workload, services_of
 from orchestra.cli.compose.workloads import is_current, is_finished, is_unobserved, wanted_pods
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.conversion import SERVICE_LABEL
-from orchestra.objects.findings.missing_data import WAITS
+from orchestra.objects.findings.missing_data import BACKUP_UNKNOWN, WAITS
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.network import published_ports
 from orchestra.objects.pods import readiness, start_order
@@ -275,7 +275,8 @@ def _waiting_status(status: Status, container: ServiceContainer) -> Status:
         break
     waiting = container.status.state.waiting
     if waiting.message.startswith(WAITS):
-        return status._replace(text=_capitalized(waiting.message), patience=_MISSING_DATA_SECONDS)
+        patience = _NO_PROGRESS_SECONDS if BACKUP_UNKNOWN in waiting.message else _MISSING_DATA_SECONDS
+        return status._replace(text=_capitalized(waiting.message), patience=patience)
     if waiting.reason in _NORMAL_WAITING:
         # The message has the progress of a pull.
         return status._replace(text=_capitalized(waiting.message) or STARTING, patience=_NO_PROGRESS_SECONDS)

@@ -17,6 +17,8 @@ DATA_MISSING: Final = "orchestra.dev/data-missing"
 START_EMPTY: Final = "orchestra.dev/start-empty"
 # Begins the message of a container or a pod that waits.
 WAITS: Final = "waiting for data, because "
+# Part of a remedy until the leader has written its own.
+BACKUP_UNKNOWN: Final = "the master has yet to name its last good backup"
 IN_KEPT_VOLUME: Final = "its data is in the kept volume"
 # `FolderRecord.missing` for a node that was deleted. The leader sets it.
 NODE_IS_GONE: Final = "is gone with that node"
@@ -84,7 +86,7 @@ def of_folder(namespace: str, record: FolderRecord) -> Finding:
         problem = f"claim {namespace}/{record.claim} lacks its data: {place}"
     else:
         problem = f"the path {record.title or record.path} in namespace {namespace} lacks its data: {place}"
-    fallback = remedy(namespace, record.claim or record.path, folder_steps(record), "")
+    fallback = remedy(namespace, record.claim or record.path, folder_steps(record), None)
     advice = in_use_remedy(record.missing) or record.remedy or fallback
     return Finding(problem, advice, is_fatal=False, id=f"data/{namespace}/{record.key}", is_outage=True)
 
@@ -111,15 +113,19 @@ def folder_steps(record: FolderRecord) -> list[str]:
     return [step, f"move its kept copy {record.set_aside} back" if record.set_aside else ""]
 
 
-def remedy(namespace: str, name: str, steps: Sequence[str], backup_time: str, *, saved_as: str = "") -> str:
+def remedy(
+    namespace: str, name: str, steps: Sequence[str], backup_time: str | None, *, saved_as: str = ""
+) -> str:
     """Joins the ways to get data back. Starting without it comes last.
 
-    backup_time: when the last good backup was taken, or "" if the cluster knows of none.
+    backup_time: when the last good backup was taken, "" if there is none, or None if that is not known.
     saved_as: the data's name in that backup, if it differs.
     """
     restore = restore_command(namespace, saved_as or name)
     text = ", or ".join(filter(None, steps))
-    if backup_time:
+    if backup_time is None:
+        text += f", or restore it with {restore} ({BACKUP_UNKNOWN})"
+    elif backup_time:
         text += f", or restore its last good backup, of {backup_time}, with {restore}"
     else:
         text += f". The cluster knows of no backup of it: if there is one, use {restore}"

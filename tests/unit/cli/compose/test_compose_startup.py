@@ -9,7 +9,9 @@ from orchestra.cli.compose.startup import Expectations, StartupTracker, observe
 from orchestra.cli.printing.published_ports import port_lines
 from orchestra.compose.conversion import Target, convert
 from orchestra.compose.loading import MemoryReader, load_project
+from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
+from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.pb import core
 
 PROJECT = b"""
@@ -186,3 +188,13 @@ def test_published_ports_are_named_by_where_the_user_is():
         "cache answers at  192.0.2.7:53/udp",
     ]
     assert "http://localhost:8080  http://192.0.2.7:8080" in next(port_lines(service, is_local=True))
+
+
+def test_a_service_without_its_data_fails_once_the_master_has_named_the_remedy():
+    def waiting(**fields):
+        pod = pod_of("db", "ContainerCreating")
+        finding = missing_data.of_folder("app", FolderRecord("n1", "/data", missing="is empty", **fields))
+        pod.status.containerStatuses[0].state.waiting.message = missing_data.waiting_message(finding)
+        return [pod]
+
+    assert outcome(waiting(remedy="restore it"))[0] < 5 < 30 < outcome(waiting())[0]
