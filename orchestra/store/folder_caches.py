@@ -1,8 +1,10 @@
-"""Looks up the records of host folders, and the pods' uses of them, in the informers."""
+"""Changes the records of host folders, and looks them and the pods' uses of them up in the informers."""
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from orchestra.base.errors import NotFound
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.missing_data import DATA_MISSING
@@ -11,7 +13,8 @@ from orchestra.objects.pods.references import needs_folder_records
 from orchestra.objects.volumes import folder_uses
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord, read_records
 from orchestra.objects.volumes.folder_uses import FolderUse
-from orchestra.pb import apps, batch, core, storage
+from orchestra.pb import apps, batch, core, meta, storage
+from orchestra.store.objects import ObjectStore, authors
 from orchestra.store.volume_caches import VolumeCaches
 
 if TYPE_CHECKING:
@@ -21,6 +24,20 @@ _WITH_RECORDS: Final = "folder-records"
 _LACKING: Final = "data-missing"
 # During a rollout, a ReplicaSet has only some of its Deployment's replicas.
 _DESIRED_REPLICAS: Final = "deployment.kubernetes.io/desired-replicas"
+
+
+async def change_records(
+    objects: ObjectStore, namespace: str, change: Callable[[core.ConfigMap], bool | None]
+) -> None:
+    """Like `ObjectStore.mutate` for a namespace's records, which need not exist yet. Raises: ApiError."""
+    # A policy for users' ConfigMaps, such as a required label, must not leave the data unguarded.
+    with authors.writing_as(authors.EXEMPT):
+        try:
+            await objects.mutate(CONFIG_MAP, namespace, RECORDS, change)
+        except NotFound:
+            created = core.ConfigMap(metadata=meta.ObjectMeta(namespace=namespace, name=RECORDS))
+            if change(created) is not False:
+                await objects.create(created)
 
 
 class FolderCaches(VolumeCaches):

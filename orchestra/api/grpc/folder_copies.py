@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Final
 from orchestra.api.grpc.copy_streams import run_commands, stream_command
 from orchestra.api.requests.pod_streams import session_of_node
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
-from orchestra.control.agents.reports.host_folders import change_records
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.objects.findings.deleted_claims import why_pods_must_stay
 from orchestra.objects.findings.missing_data import in_use_remedy, restore_command, start_empty_advice
@@ -28,6 +27,7 @@ from orchestra.objects.workloads.replacements import job_name_of, why_needs_forc
 from orchestra.pb import core, meta
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult, HeldPods, HostFolder
+from orchestra.store.folder_caches import change_records
 from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:

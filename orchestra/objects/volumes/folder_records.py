@@ -10,7 +10,7 @@ import hashlib
 import json
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import asdict, dataclass, replace
 from functools import lru_cache
 from typing import Final, NamedTuple
@@ -97,6 +97,8 @@ class FolderRecord:
     # The leader sets these while the data is missing: the name that commands take, and the remedy.
     title: str = ""
     remedy: str = ""
+    # The leader numbers a namespace's reports, to forget the oldest of its unused records first.
+    serial: int = 0
 
     @property
     def key(self) -> str:
@@ -105,7 +107,7 @@ class FolderRecord:
     @property
     def reported(self) -> "FolderRecord":
         """The record without the leader's fields."""
-        return replace(self, title="", remedy="")
+        return replace(self, title="", remedy="", serial=0)
 
     def encode(self) -> str:
         return json.dumps({name: value for name, value in asdict(self).items() if value})
@@ -141,10 +143,15 @@ def decode(text: str) -> FolderRecord | None:
     return record if record.node and is_path else None
 
 
+def read_record(config_map: core.ConfigMap, key: str) -> FolderRecord | None:
+    record = decode(config_map.data.get(key, ""))
+    return record if record is not None and record.key == key else None
+
+
 def read_records(config_map: core.ConfigMap | None) -> list[FolderRecord]:
-    entries: Mapping[str, str] = {} if config_map is None else config_map.data
-    decoded = ((key, decode(entries[key])) for key in sorted(entries))
-    return [record for key, record in decoded if record is not None and record.key == key]
+    if config_map is None:
+        return []
+    return list(filter(None, (read_record(config_map, key) for key in sorted(config_map.data))))
 
 
 def records_in(records: Iterable[FolderRecord], nodes: Collection[str], path: str) -> list[FolderRecord]:
@@ -259,7 +266,9 @@ def apply_report(config_map: core.ConfigMap, reported: FolderRecord, identities:
     old = records.pop(reported.key, FolderRecord(reported.node, reported.path, epoch=reported.epoch))
     if old.epoch != reported.epoch:
         return False
-    reported = replace(reported, uses=tuple(it for it in reported.uses if it in old.uses or it in identities))
+    uses = tuple(it for it in reported.uses if it in old.uses or it in identities)
+    serial = 1 + max((each.serial for each in records.values()), default=0)
+    reported = replace(reported, uses=uses, serial=serial)
     if reported.missing:
         put(config_map, replace(reported, title=old.title, remedy=old.remedy))
     else:
@@ -270,17 +279,15 @@ def apply_report(config_map: core.ConfigMap, reported: FolderRecord, identities:
                 del config_map.data[other.key]
             elif not arrived.isdisjoint(other.uses):
                 put(config_map, replace(other, uses=tuple(it for it in other.uses if it not in arrived)))
-    # The places that their uses have left make room first.
     if config_map.ByteSize() > _RECORDS_BYTES_MAX:
-        for other in (each for each in records.values() if not each.uses):
-            del config_map.data[other.key]
-    if config_map.ByteSize() > _RECORDS_BYTES_MAX:
-        raise TooManyRecords(f"the ConfigMap {RECORDS} is full: remove the entries of unused folders")
+        raise TooManyRecords(f"the ConfigMap {RECORDS} is full: move some workloads to another namespace")
     return True
 
 
 def approved(record: FolderRecord, approval: str) -> FolderRecord:
-    return FolderRecord(record.node, record.path, record.uses, approval=approval, epoch=record.epoch + 1)
+    return FolderRecord(
+        record.node, record.path, record.uses, approval=approval, epoch=record.epoch + 1, serial=record.serial
+    )
 
 
 def approve(config_map: core.ConfigMap, node: str, path: str, approval: str) -> None:

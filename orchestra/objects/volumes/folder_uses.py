@@ -11,9 +11,11 @@ from orchestra.objects.volumes import host_paths
 from orchestra.pb import core, storage
 
 CRON_JOB_PREFIX: Final = "cronjob "
-_COMPOSE: Final = "service"
-# A CronJob appends the scheduled time, in minutes, to the names of its Jobs.
-_SCHEDULED_JOB: Final = re.compile(r"(.+)-[0-9]{8,}")
+COMPOSE_PREFIX: Final = "service "
+CLAIM_PREFIX: Final = "claim "
+# A CronJob appends the scheduled time, in minutes, to the names of its Jobs. Dates, Unix times and the longer
+# numbers of CI runs do not match.
+_SCHEDULED_JOB: Final = re.compile(r"(.+)-(2[89]|[3-9][0-9])[0-9]{6}")
 
 
 class FolderUse(NamedTuple):
@@ -39,7 +41,7 @@ def uses_of(pod: core.Pod, volume_of: Callable[[str], storage.PersistentVolume |
         claim = source.persistentVolumeClaim.claimName
         if bound := volume_of(claim) if claim else None:
             uid = bound.spec.claimRef.uid
-            identity = f"claim {uid}" if targets else ""
+            identity = CLAIM_PREFIX + uid if targets else ""
             use = FolderUse(host_paths.path_of_volume(bound), identity, claim, uid)
         else:
             path = host_paths.host_path_of(source.hostPath)
@@ -65,7 +67,7 @@ def is_batch(pod: core.Pod) -> bool:
 
 def compose_prefix(project_label: str, service_label: str = "") -> str:
     """Returns how the identities of a project's uses begin, or those of one of its services."""
-    return f"{_COMPOSE} {project_label}/" + (f"{service_label} " if service_label else "")
+    return f"{COMPOSE_PREFIX}{project_label}/" + (f"{service_label} " if service_label else "")
 
 
 def compose_name(source: str, target: str) -> str:
@@ -87,4 +89,5 @@ def _workload_of(pod: core.Pod) -> str:
     if owner is not None and owner.kind in ("ReplicaSet", "ReplicationController"):
         revision = metadata.labels.get("pod-template-hash", "")
         return f"deployment {owner.name.removesuffix(f'-{revision}')}"
-    return f"pod {metadata.name}"
+    # Workflow engines and CI runners own such pods.
+    return "" if pod.spec.restartPolicy == "Never" else f"pod {metadata.name}"

@@ -23,7 +23,7 @@ _NO_DATA: Final = re.compile(
     re.S,
 )
 # Both parts are needed, because databases have files such as `000003.log` and `log/log.1` too.
-_LOG_FILE: Final = re.compile(r".*/logs?/[^/]*[a-z][^/]*\.log([.-][^/]*)?", re.S)
+_LOG_FILE: Final = re.compile(r".*/logs?/(.*/)?[^/]*[a-z][^/]*\.log([.-][^/]*)?", re.S)
 # With more names, one of them would too often have the short hash of a recorded one.
 _SEARCHED_NAMES_MAX: Final = 20_000
 
@@ -49,7 +49,7 @@ def read_contents(path: str, *, older_than: float | None = None, names_max: int 
     contents = Contents(
         directory_at(path),
         boot=_boot_id(),
-        is_volatile=is_within(path, "/tmp") or (mount is not None and mount.type == "tmpfs"),
+        is_volatile=is_within(path, "/tmp") or (mount is not None and mount.type in ("tmpfs", "ramfs")),
         mount_point=mountinfo.printable(mount.point) if mount else "",
     )
     if not stat.S_ISDIR(status.st_mode):

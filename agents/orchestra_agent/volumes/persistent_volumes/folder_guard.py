@@ -19,7 +19,7 @@ from orchestra.base.log import get_logger
 from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.references import CONFIG_MAP
 from orchestra.objects.volumes import folder_records, folder_uses
-from orchestra.objects.volumes.folder_records import RECORDS, Contents, FolderRecord
+from orchestra.objects.volumes.folder_records import NAMES_MAX, RECORDS, Contents, FolderRecord
 from orchestra.objects.volumes.folder_uses import FolderUse
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.pb import agent_v1_pb2 as wire
@@ -42,10 +42,10 @@ from orchestra_agent.volumes.persistent_volumes.host_folders import HostMount, m
 
 log = get_logger("agent.volumes")
 
-# A folder is read often after a container's start, and then less and less. The limits are for one that has
-# nothing recorded yet, and for any other.
+# A folder is read often after a container's start, and then less and less. The limits are for a small
+# one whose first write is still to come, and for any other.
 _READ_SECONDS_MIN: Final = 0.25
-_READ_EMPTY_SECONDS_MAX: Final = 5.0
+_READ_UNWRITTEN_SECONDS_MAX: Final = 5.0
 _READ_SECONDS_MAX: Final = 60.0
 _READ_MISSING_SECONDS: Final = 0.5
 # A search for missing files may be long, and takes at most this share of the time.
@@ -82,7 +82,9 @@ def _pause_seconds(folder: _Folder, read_at: float, read_seconds: float) -> floa
     """Returns the time between a folder's last read, which took `read_seconds`, and its next."""
     if folder.record.missing:
         return min(max(read_seconds / _SEARCH_SHARE_MAX, _READ_MISSING_SECONDS), _READ_SECONDS_MAX)
-    limit = _READ_SECONDS_MAX if folder.record.file_count else _READ_EMPTY_SECONDS_MAX
+    # Until a written file is recorded, a new checkout passes for the data. A read's cost grows with its size.
+    share = 1 if folder.record.written else min(folder.record.file_count / NAMES_MAX, 1)
+    limit = max(share * _READ_SECONDS_MAX, _READ_UNWRITTEN_SECONDS_MAX)
     return min(max((read_at - folder.started) / 4, _READ_SECONDS_MIN), limit)
 
 
@@ -133,11 +135,12 @@ class FolderGuard(Actor):
             for has_asked in (False, True):
                 async with folder.lock:
                     if await self._evaluate(folder, pod, use):
-                        afresh.add(await asyncio.to_thread(os.path.realpath, use.path))
+                        afresh.add(await in_daemon_thread(partial(os.path.realpath, use.path)))
                 self._report(folder)
                 if has_asked or not folder.record.missing:
                     break
-                # The leader adds the remedy, or finds that the pod needs no data here.
+                # The leader may find that the pod needs no data here, which saves a warning. A later
+                # verdict changes the ConfigMap, so that the pod tries again.
                 await self._wait_for_store(partial(self._has_verdict, folder))
             if folder.record.missing:
                 failures.append(self._waiting_message(folder))
@@ -206,10 +209,11 @@ class FolderGuard(Actor):
     async def _evaluate(self, folder: _Folder, pod: core.Pod, use: FolderUse) -> bool:
         """Sets or clears the record's `missing`. Returns whether the folder begins afresh."""
         was_in_use = self._is_in_use(folder)
-        sought = folder_records.expectations(self._take_stored(folder), folder.record, use.identity)
+        self._take_stored(folder)
+        sought = folder_records.expectations(self._all_stored(folder), folder.record, use.identity)
         contents = await in_daemon_thread(partial(search_contents, use.path, sought))
         displaced = await self._displaced(folder, contents)
-        stored = self._take_stored(folder)
+        self._take_stored(folder)
         own = folder.record
         if displaced and not displaced.is_deleted and not own.approval:
             # Two containers would write to two folders.
@@ -218,7 +222,7 @@ class FolderGuard(Actor):
         if own.claim_uid not in ("", use.claim_uid) and use.claim_uid:
             # Deleting the former claim was the choice to start afresh.
             own = FolderRecord(own.node, own.path, epoch=own.epoch)
-        expected = folder_records.expectations(stored, own, use.identity)
+        expected = folder_records.expectations(self._all_stored(folder), own, use.identity)
         reasons = [folder_records.why_missing(each, contents, is_in_use=was_in_use) for each in expected]
         if reasons and all(reasons):
             is_kept = await in_daemon_thread(partial(os.path.exists, own.set_aside))
@@ -339,16 +343,19 @@ class FolderGuard(Actor):
 
     # -- the store's side ------------------------------------------------------------------------------
 
-    def _all_stored(self, namespace: str) -> list[FolderRecord]:
-        """Returns a namespace's stored records. Raises: NotKnownYet."""
-        config_map = self._configs.lookup(namespace)(CONFIG_MAP, RECORDS)
-        return folder_records.read_records(config_map) if isinstance(config_map, core.ConfigMap) else []
+    def _config_map(self, folder: _Folder) -> core.ConfigMap:
+        """Returns the records of a folder's namespace. Raises: NotKnownYet."""
+        config_map = self._configs.lookup(folder.namespace)(CONFIG_MAP, RECORDS)
+        return config_map if isinstance(config_map, core.ConfigMap) else core.ConfigMap()
+
+    def _all_stored(self, folder: _Folder) -> list[FolderRecord]:
+        return folder_records.read_records(self._config_map(folder))
 
     def _stored(self, folder: _Folder) -> FolderRecord | None:
-        return next((it for it in self._all_stored(folder.namespace) if it.key == folder.record.key), None)
+        return folder_records.read_record(self._config_map(folder), folder.record.key)
 
-    def _take_stored(self, folder: _Folder) -> list[FolderRecord]:
-        """Takes a newer epoch and the uses from the store. Returns the namespace's records."""
+    def _take_stored(self, folder: _Folder) -> None:
+        """Takes a newer epoch and the uses from the store."""
         stored = self._stored(folder)
         if stored is None:
             folder.record = replace(folder.record, epoch=max(folder.record.epoch, 0))
@@ -356,7 +363,6 @@ class FolderGuard(Actor):
             folder.record = stored.reported
         else:
             folder.record = replace(folder.record, uses=stored.uses)
-        return self._all_stored(folder.namespace)
 
     def _unstored(self, folder: _Folder) -> FolderRecord | None:
         """Returns the record to report, or None if the store needs none."""
@@ -370,8 +376,10 @@ class FolderGuard(Actor):
         if stored is not None and stored.reported == record:
             folder.new_uses.clear()
             return None
-        has_moved = any(folder.new_uses.intersection(it.uses) for it in self._all_stored(folder.namespace))
-        return record if stored is not None or record.file_count or record.missing or has_moved else None
+        if stored is not None or record.file_count or record.missing:
+            return record
+        has_moved = any(folder.new_uses.intersection(it.uses) for it in self._all_stored(folder))
+        return record if has_moved else None
 
     def _is_stored(self, folder: _Folder) -> bool:
         return self._unstored(folder) is None

@@ -1,39 +1,23 @@
 """Writes an agent's FolderReports to the records of their namespaces."""
 
 import asyncio
-from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from orchestra.base.errors import ApiError, Forbidden, NotFound
+from orchestra.base.errors import ApiError, Forbidden
 from orchestra.base.log import get_logger
-from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.objects.volumes import folder_records
-from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
+from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.pb import core, meta
+from orchestra.pb import core
 from orchestra.store.events import Recorder
-from orchestra.store.folder_caches import FolderCaches
+from orchestra.store.folder_caches import FolderCaches, change_records
 from orchestra.store.informer import BY_NODE, Informers
-from orchestra.store.objects import ObjectStore, authors
+from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 
 _RECORD_CHARS_MAX: Final = 16_384
-
-
-async def change_records(
-    objects: ObjectStore, namespace: str, change: Callable[[core.ConfigMap], bool | None]
-) -> None:
-    """Like `ObjectStore.mutate` for a namespace's records, which need not exist yet. Raises: ApiError."""
-    # A policy for users' ConfigMaps, such as a required label, must not leave the data unguarded.
-    with authors.writing_as(authors.EXEMPT):
-        try:
-            await objects.mutate(CONFIG_MAP, namespace, RECORDS, change)
-        except NotFound:
-            created = core.ConfigMap(metadata=meta.ObjectMeta(namespace=namespace, name=RECORDS))
-            if change(created) is not False:
-                await objects.create(created)
 
 
 class FolderReportWriter:

@@ -1,7 +1,7 @@
 """Tells claims and host folders that lack their data how to get it back, and ends the wait when it may end.
 
 Nodes find out that data is missing, and keep its pods from starting. A key with a name is that of a claim,
-and one without stands for the folders of a namespace.
+and one without stands for the folders of a namespace, whose records it also keeps whole and few.
 """
 
 from collections.abc import Callable
@@ -28,19 +28,32 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.missing_data import DATA_MISSING, START_EMPTY, GoodBackups
-from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.kinds import (
+    CRON_JOB,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+    REPLICA_SET,
+    REPLICATION_CONTROLLER,
+    STATEFUL_SET,
+    Kind,
+)
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.volumes import folder_records, folders, matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
-from orchestra.objects.volumes.folder_uses import CRON_JOB_PREFIX, FolderUse
+from orchestra.objects.volumes.folder_uses import CLAIM_PREFIX, CRON_JOB_PREFIX, FolderUse
+from orchestra.objects.volumes.host_paths import host_path_of
 from orchestra.pb import core, storage
-from orchestra.store.folder_caches import FolderCaches
-from orchestra.store.informer import BY_NODE, latest
-from orchestra.store.objects import authors
+from orchestra.store.folder_caches import FolderCaches, change_records
+from orchestra.store.informer import BY_NODE, Informer, latest
 
 # While data is missing, no event tells of a change of the backups, or of room on the node that has the data.
 _AGAIN: Final = ReconcileResult(requeue_after_ns=10 * NS_PER_SECOND)
+# These may have no pod for a long time. ReplicaSets stand for a Deployment and its earlier revisions.
+_WORKLOADS: Final[tuple[Kind, ...]] = (REPLICA_SET, REPLICATION_CONTROLLER, STATEFUL_SET, CRON_JOB)
 
 
 class MissingDataReconciler:
@@ -53,9 +66,20 @@ class MissingDataReconciler:
         # The records whose pod was deleted since its former node has become fit. A successor that comes here
         # all the same stays.
         self._sent_back: set[Key] = set()
+        # By namespace: the entries of a deleted ConfigMap, until they are back. A standby has them too.
+        self._deleted: dict[str, dict[str, str]] = {}
         self._caches = caches = FolderCaches(context.informers)
         self._nodes = context.informers.of(NODE)
-        self.informers = (*caches.informers, caches.config_maps, self._nodes)
+        self._namespaces = context.informers.of(NAMESPACE)
+        self._workloads = [context.informers.of(kind) for kind in _WORKLOADS]
+        self.informers: tuple[Informer, ...] = (
+            *caches.informers,
+            caches.config_maps,
+            self._nodes,
+            self._namespaces,
+            *self._workloads,
+        )
+        self._namespaces.subscribe(self._namespace_changed)
         caches.claims.subscribe(lambda old, new: self.queue.add(key_of(latest(old, new))))
         caches.volumes.subscribe(lambda old, new: self._enqueue_claim_of(latest(old, new)))
         caches.config_maps.subscribe(self._config_map_changed)
@@ -72,8 +96,19 @@ class MissingDataReconciler:
             self.queue.add((volume.spec.claimRef.namespace, volume.spec.claimRef.name))
 
     def _config_map_changed(self, old: core.ConfigMap | None, new: core.ConfigMap | None) -> None:
-        if new is not None and new.metadata.name == RECORDS:
-            self.queue.add((new.metadata.namespace, ""))
+        config_map = latest(old, new)
+        if config_map.metadata.name != RECORDS:
+            return
+        namespace = config_map.metadata.namespace
+        if new is None and _is_live(self._namespaces.get("", namespace)):
+            self._deleted[namespace] = {**self._deleted.get(namespace, {}), **config_map.data}
+        elif all(key in config_map.data for key in self._deleted.get(namespace, ())):
+            self._deleted.pop(namespace, None)
+        self.queue.add((namespace, ""))
+
+    def _namespace_changed(self, old: core.Namespace | None, new: core.Namespace | None) -> None:
+        if not _is_live(new):
+            self._deleted.pop(latest(old, new).metadata.name, None)
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         if old is None or new is None:
@@ -188,14 +223,38 @@ class MissingDataReconciler:
     # -- host folders ----------------------------------------------------------------------------------
 
     async def _reconcile_folders(self, namespace: str) -> ReconcileResult:
+        if deleted := self._deleted.get(namespace):
+            # Only the ConfigMap knows the folders of stopped workloads. Nodes may have reported others since.
+            await change_records(self._objects, namespace, lambda it: it.data.update({**deleted, **it.data}))
+        records = self._caches.records(namespace)
+        if len(records) > plans.UNUSED_RECORDS_MAX:
+            await self._forget_unused(namespace, records)
         doubtful = [
             each
-            for each in self._caches.records(namespace)
+            for each in records
             if each.missing or (each.file_count and each.uses and self._nodes.get("", each.node) is None)
         ]
         for record in doubtful:
             await self._reconcile_folder(namespace, record)
         return _AGAIN if doubtful else DONE
+
+    async def _forget_unused(self, namespace: str, records: list[FolderRecord]) -> None:
+        pods = [each for each in self._caches.pods.list(namespace) if not is_finished(each)]
+        places = {(pod.spec.nodeName, use.path) for pod in pods for use in self._caches.uses_of(pod)}
+        templates = (template_of(each) for informer in self._workloads for each in informer.list(namespace))
+        specs = [*(each.spec for each in pods), *(each.spec for each in templates if each is not None)]
+        wanted = {host_path_of(volume.volumeSource.hostPath) for spec in specs for volume in spec.volumes}
+        wanted |= {CLAIM_PREFIX + each.metadata.uid for each in self._caches.claims.list(namespace)}
+        forgotten = plans.forgotten_records(records, places, wanted)
+
+        def change(config_map: core.ConfigMap) -> bool:
+            current = [it for it in forgotten if folder_records.read_record(config_map, it.key) == it]
+            for record in current:
+                del config_map.data[record.key]
+            return bool(current)
+
+        if forgotten:
+            await change_records(self._objects, namespace, change)
 
     def _waiting_for(self, namespace: str, record: FolderRecord) -> list[tuple[core.Pod, FolderUse]]:
         has_node = self._nodes.get("", record.node) is not None
@@ -208,14 +267,19 @@ class MissingDataReconciler:
             if (is_active(pod) or not has_node) and not is_finished(pod)
             for use in self._caches.uses_of(pod)
             if (pod.spec.nodeName, use.path) == (record.node, record.path)
-            or (not has_node and not pod.spec.nodeName and use.identity in record.uses)
+            or (not has_node and not pod.spec.nodeName and self._needs(pod, use, record))
         ]
+
+    def _needs(self, pod: core.Pod, use: FolderUse, record: FolderRecord) -> bool:
+        """Whether a pod would wait for a record's data on any other node."""
+        is_lasting = use.identity in record.uses and not record.boot
+        return is_lasting and not self._caches.has_folder_on_each_node(pod, use)
 
     async def _reconcile_folder(self, namespace: str, record: FolderRecord) -> None:
         waiting = self._waiting_for(namespace, record)
         if not waiting:
             # The evidence stays, for the next pod and for backups.
-            await self._replace(namespace, record, replace(record.reported, missing=""))
+            await self._replace(namespace, record, replace(record, missing="", title="", remedy=""))
         elif record.former_node and all(self._caches.has_folder_on_each_node(*each) for each in waiting):
             await self._replace(
                 namespace, record, folder_records.approved(record, folder_records.START_EMPTY)
@@ -239,13 +303,12 @@ class MissingDataReconciler:
 
     async def _replace(self, namespace: str, old: FolderRecord, new: FolderRecord) -> None:
         def change(config_map: core.ConfigMap) -> bool:
-            is_current = old in folder_records.read_records(config_map)
+            is_current = folder_records.read_record(config_map, old.key) == old
             folder_records.put(config_map, new)
             return is_current
 
         if new != old:
-            with authors.writing_as(authors.EXEMPT):
-                await unless_gone(self._objects.mutate(CONFIG_MAP, namespace, RECORDS, change))
+            await change_records(self._objects, namespace, change)
 
     async def _send_back(self, pods: list[core.Pod], record: FolderRecord) -> None:
         """Deletes waiting pods if the node that has their data can run a successor."""
@@ -264,6 +327,10 @@ class MissingDataReconciler:
                 self._recorder.record(pod, "Normal", "DataElsewhere", why)
                 await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
             self._sent_back.add(key)
+
+
+def _is_live(namespace: core.Namespace | None) -> bool:
+    return namespace is not None and not namespace.metadata.HasField("deletionTimestamp")
 
 
 def _gets_successor(pod: core.Pod, use: FolderUse) -> bool:

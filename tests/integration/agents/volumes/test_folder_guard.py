@@ -6,19 +6,27 @@ import os
 import shutil
 import time
 import uuid
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from orchestra.objects.findings.missing_data import BACKUP_UNKNOWN
 from orchestra.objects.pods.start_order import PROJECT_LABEL, SERVICE_LABEL
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import NAMES_MAX, RECORDS, START_EMPTY, Contents, FolderRecord
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.pod_model.spec.configs import ConfigCache
+from orchestra_agent.pod_model.spec.environment import NodeFacts
+from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
+from orchestra_agent.volumes.files import blocking
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
+from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard, _Folder, _pause_seconds
+from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords
+from orchestra_agent.volumes.pod_volumes import PodVolumes
 from tests.waiting import until
 
 
@@ -113,6 +121,60 @@ async def test_a_pod_waits_for_a_missing_folder_and_nothing_creates_it(data):
     assert not data.exists()
 
 
+async def test_a_pod_says_nothing_of_backups_before_the_leader_has_answered(data):
+    nodes = await used(data)
+    shutil.rmtree(data)
+    why = await nodes.why_waits(pod_on(data))
+    assert (BACKUP_UNKNOWN in why, "no backup" in why) == (True, False)
+    (record,) = folder_records.read_records(nodes.stored)
+    folder_records.put(nodes.stored, replace(record, remedy="restore that of Monday"))
+    nodes.publish()
+    assert (await nodes.why_waits(pod_on(data))).endswith("Restore that of Monday.")
+
+
+@pytest.mark.parametrize(
+    ("kind", "name"),
+    [("Workflow", "build"), ("Job", "build"), ("Job", "export-20270105"), ("Job", "ci-1798765432")],
+)
+async def test_a_pod_that_runs_once_leaves_no_record(data, kind, name):
+    pod = pod_on(data, kind, is_compose=False)
+    pod.metadata.ownerReferences[0].name = name
+    pod.spec.restartPolicy = "Never"
+    nodes = Nodes()
+    async with nodes.running(pod):
+        write(data, "result")
+    assert not nodes.stored.data
+
+
+def test_a_small_folder_is_read_often_until_its_first_write():
+    checkout = FolderRecord("n1", "/data", file_count=3, found=("a", "b", "c"))
+    records = checkout, replace(checkout, written=("d",)), replace(checkout, file_count=NAMES_MAX)
+    assert [_pause_seconds(_Folder("blog", each), 3600, 0) for each in records] == [5, 60, 60]
+
+
+async def test_pods_whose_host_paths_hang_say_so_and_take_no_shared_thread(data, tmp_path, monkeypatch):
+    monkeypatch.setattr(blocking, "_WAIT_SECONDS", 0.05)
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+    # Reading a pipe blocks as a dead file server does.
+    pipe = FolderRecords(tmp_path, "blog").home(str(data)) / "record.json"
+    pipe.parent.mkdir(parents=True)
+    os.mkfifo(pipe)
+    writer = os.open(pipe, os.O_RDWR)
+    failures = []
+    node = NodeFacts("n1", "127.77.0.10", 4000, 8 << 30, {})
+    pods = [pod_on(data) for _ in range(3)]
+    volumes = [PodVolumes(each, PodDirectory.of(tmp_path, each), node, Nodes().configs) for each in pods]
+    preparing = asyncio.gather(*(each.prepare(failures.append) for each in volumes))
+    try:
+        await until(lambda: len(failures) == len(pods))
+        assert "does not respond" in failures[0]
+        await asyncio.to_thread(os.getpid)
+    finally:
+        pipe.unlink()
+        os.close(writer)
+    assert all(await preparing)
+
+
 LARGE = [f"src/{each}.py" for each in range(NAMES_MAX + 1)]
 
 
@@ -184,7 +246,7 @@ async def test_a_folder_that_is_emptied_without_its_pod_is_lost_unless_it_is_a_c
     [
         pytest.param((), (), (), id="always empty"),
         pytest.param((), ("server.pid", "db-wal"), (), id="only what a program removes"),
-        pytest.param((), ("logs/access.log", "logs/access.log.2.gz"), (), id="only logs"),
+        pytest.param((), ("logs/access.log", "logs/web-1/access.log.2.gz"), (), id="only logs"),
         pytest.param((), ("rows", "newer"), ("rows",), id="an older copy"),
         pytest.param(("a.conf", "b.conf"), (), ("a.conf", "b.conf"), id="a checkout with all files"),
         pytest.param(("index.html",), ("1.js",), ("index.html", "2.js"), id="another build"),

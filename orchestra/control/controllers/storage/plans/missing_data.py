@@ -1,7 +1,8 @@
-"""Decides which claims lack the data of a provisioned volume, and words all remedies for missing data."""
+"""Decides which claims lack their data and which records of folders to forget, and words all remedies."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
+from typing import Final
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
@@ -10,9 +11,14 @@ from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.volumes import matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import FolderRecord
+from orchestra.objects.volumes.folder_uses import COMPOSE_PREFIX
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.versions import FAILURE, NO_CLASS_FOLDER, advance
 from orchestra.pb import storage
+
+# How many records without a workload a namespace keeps. Those of Compose projects that are down count apart.
+UNUSED_RECORDS_MAX: Final = 200
+_DOWN_RECORDS_MAX: Final = 1_000
 
 
 def _time_text(seconds: int) -> str:
@@ -128,6 +134,28 @@ def provide_again(volume: storage.PersistentVolume, node: str) -> None:
     volume.metadata.annotations.pop(FAILURE, None)
     volumes.set_node(volume, node)
     advance(volume, new_data=True)
+
+
+def forgotten_records(
+    records: Iterable[FolderRecord], places: Collection[tuple[str, str]], wanted: Collection[str]
+) -> list[FolderRecord]:
+    """Returns the oldest of the records that no workload needs, if there are too many.
+
+    places: the nodes and paths that pods have.
+    wanted: the host paths of pods and pod templates, and the identities of existing claims.
+    """
+    down = []
+    unused = []
+    # Those with files come first, and then the newest.
+    for record in sorted(records, key=lambda each: (each.file_count > 0, each.serial), reverse=True):
+        is_wanted = any(use in wanted or record.path in wanted for use in record.uses)
+        if is_wanted or (record.node, record.path) in places:
+            continue
+        if record.file_count and any(use.startswith(COMPOSE_PREFIX) for use in record.uses):
+            down.append(record)
+        else:
+            unused.append(record)
+    return down[_DOWN_RECORDS_MAX:] + unused[UNUSED_RECORDS_MAX:]
 
 
 def folder_remedy(namespace: str, record: FolderRecord, backups: Sequence[GoodBackup]) -> str:

@@ -4,12 +4,22 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
-from orchestra.control.agents.reports.host_folders import FolderReportWriter, change_records
+from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.controllers.storage.plans.claims import new_volume
+from orchestra.control.controllers.storage.plans.missing_data import UNUSED_RECORDS_MAX, forgotten_records
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.missing_data import START_EMPTY, GoodBackup
-from orchestra.objects.kinds import CONFIG_MAP, NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
+from orchestra.objects.kinds import (
+    CONFIG_MAP,
+    CRON_JOB,
+    DEPLOYMENT,
+    NAMESPACE,
+    NODE,
+    PERSISTENT_VOLUME,
+    PERSISTENT_VOLUME_CLAIM,
+    POD,
+)
 from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import Copies, Copy, write_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
@@ -17,7 +27,7 @@ from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING, NO_CL
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import apps, batch, core, storage
 from orchestra.store.events import EventRecorder
-from orchestra.store.folder_caches import FolderCaches
+from orchestra.store.folder_caches import FolderCaches, change_records
 from tests.unit.control.controllers.cluster import World
 from tests.unit.store.samples import sample
 
@@ -151,16 +161,20 @@ async def test_a_claim_waits_if_a_restored_store_learns_of_its_volume_too_late(w
     assert "has appeared after the claim got a new volume" in await finding(world)
 
 
-async def deploy(world: World, replicas: int) -> FolderRecord:
-    """Runs a Deployment whose data was on another node, and returns what its node reports."""
-    with_backups(world)
+def deployment_of(replicas: int) -> apps.Deployment:
     deployment = apps.Deployment(metadata={"namespace": "default", "name": "db"}, spec={"replicas": replicas})
     deployment.spec.selector.matchLabels["app"] = "db"
     template = deployment.spec.template
     template.metadata.labels["app"] = "db"
     template.spec.volumes.add(name="data").volumeSource.hostPath.path = "/srv/db"
     template.spec.containers.add(name="db", image="db").volumeMounts.add(name="data", mountPath="/data")
-    await world.objects.create(deployment)
+    return deployment
+
+
+async def deploy(world: World, replicas: int) -> FolderRecord:
+    """Runs a Deployment whose data was on another node, and returns what its node reports."""
+    with_backups(world)
+    await world.objects.create(deployment_of(replicas))
     await world.rolled_out("db")
     former = FolderRecord("n1", "/srv/db", ("deployment db /srv/db",), file_count=1, written=("a",))
     node = next(pod.spec.nodeName for pod in world.active() if pod.spec.nodeName != "n1")
@@ -228,7 +242,7 @@ async def test_interchangeable_replicas_have_a_folder_on_each_node(world: World)
 async def test_a_node_records_only_the_uses_of_its_own_pods(world: World) -> None:
     waiting = await deploy(world, replicas=3)
     pod = next(each for each in world.active() if each.spec.nodeName == waiting.node)
-    await world.objects.delete(CONFIG_MAP, "default", RECORDS)
+    await change_records(world.objects, "default", lambda it: it.ClearField("data"))
     uses = ("deployment db /srv/db", "deployment vault /srv/vault", "")
     record = FolderRecord(waiting.node, "/srv/db", uses, file_count=1)
     writer = FolderReportWriter(
@@ -260,3 +274,67 @@ async def test_a_claim_cannot_start_empty_without_the_folder_of_its_class(world:
     claim = await world.until(*CLAIM, lambda it: START_EMPTY not in it.metadata.annotations)
     assert missing_data.lacks_class_folder(claim)
     assert volumes.PROVIDED in (await world.objects.get(PERSISTENT_VOLUME, "", name)).metadata.annotations
+
+
+async def store(world: World, *records: FolderRecord, namespace: str = "default") -> None:
+    def change(config_map: core.ConfigMap) -> None:
+        for each in records:
+            folder_records.apply_report(config_map, each, each.uses)
+
+    await change_records(world.objects, namespace, change)
+    await world.settle()
+
+
+def used_by(identity: str, path: str) -> FolderRecord:
+    return FolderRecord("n1", path, (identity,), file_count=1)
+
+
+async def test_only_the_oldest_records_of_deleted_workloads_are_forgotten(world: World) -> None:
+    claim = await world.objects.create(claim_of_size("1Gi"))
+    cron_job = sample(CRON_JOB, "export")
+    cron_job.spec.suspend = True
+    cron_job.spec.jobTemplate.spec.template.spec.volumes.add(name="out").volumeSource.hostPath.path = "/out/"
+    await world.objects.create(cron_job)
+    kept = [
+        used_by("service blog/db data:/data", "/srv/blog/data"),
+        used_by("cronjob export /out", "/out"),
+        used_by(f"claim {claim.metadata.uid}", "/disks/1"),
+    ]
+    gone = [used_by("claim deleted", "/disks/2"), used_by("cronjob export /former", "/former")]
+    previews = [used_by(f"deployment pr-{it} /pr/{it}", f"/pr/{it}") for it in range(UNUSED_RECORDS_MAX + 5)]
+    await store(world, *kept, *gone, *previews)
+    records = FolderCaches(world.informers).records("default")
+    assert {each.reported for each in records} == {*kept, *previews[5:]}
+
+
+def test_a_place_with_a_pod_is_kept_and_projects_that_are_down_leave_room() -> None:
+    down = [replace(used_by(f"service pr-{it}/db d:/d", f"/pr/{it}"), serial=it) for it in range(1003)]
+    assert forgotten_records(down, {("n1", "/pr/0")}, ()) == [down[2], down[1]]
+
+
+async def test_deleted_records_come_back_unless_their_namespace_is_deleted(world: World) -> None:
+    await world.objects.create(core.Namespace(metadata={"name": "blog"}))
+    stopped, running = used_by("pod a /a", "/a"), used_by("pod b /b", "/b")
+    await store(world, stopped, running, namespace="blog")
+    await world.objects.delete(CONFIG_MAP, "blog", RECORDS)
+    newer = replace(running, file_count=2)
+    await store(world, newer, namespace="blog")
+    caches = FolderCaches(world.informers)
+    assert {each.reported for each in caches.records("blog")} == {stopped, newer}
+    await world.objects.delete(NAMESPACE, "", "blog")
+    await world.gone(NAMESPACE, "", "blog")
+    await world.objects.create(core.Namespace(metadata={"name": "blog"}))
+    await world.settle()
+    assert not caches.records("blog")
+
+
+async def test_a_pending_replica_does_not_need_the_folder_of_a_deleted_node(world: World) -> None:
+    for name in ("n1", "n2", "n3"):
+        await world.objects.mutate(NODE, "", name, lambda it: setattr(it.spec, "unschedulable", True))
+    await store(world, FolderRecord("replaced", "/srv/db", ("deployment db /srv/db",), file_count=1))
+    for replicas, is_missing in ((1, True), (2, False)):
+        await world.objects.create(deployment_of(replicas))
+        await asyncio.sleep(15)
+        assert bool(FolderCaches(world.informers).missing_data_findings()) == is_missing
+        await world.objects.delete(DEPLOYMENT, "default", "db")
+        await asyncio.sleep(15)
