@@ -55,7 +55,7 @@ class NodeImages:
             ready,
             key=lambda node: (
                 node.metadata.name in self._away,
-                bool(node.spec.taints),
+                node.spec.unschedulable or bool(node.spec.taints),
                 node.metadata.name not in target.local_nodes,
             ),
         )
@@ -116,8 +116,11 @@ class NodeImages:
 
     async def _pull_on_nodes(self, service: str, image: str, secrets: Sequence[bytes]) -> pb.Image:
         # An away node gets the registry logins only if the service's pod has brought them there.
-        untrusted = self._away.keys() - {each.pod.spec.nodeName for each in self.containers(service)}
-        if users := [node for node in self._nodes_with(service, image) if node not in untrusted]:
+        used = {each.pod.spec.nodeName for each in self.containers(service)}
+        untrusted = self._away.keys() - used
+        # A drained node gets no pod, and may be switched off at any moment.
+        drained = {node.metadata.name for node in self.nodes if node.spec.unschedulable} - used
+        if users := [node for node in self._nodes_with(service, image) if node not in untrusted | drained]:
             return (await asyncio.gather(*(self._pull_on(node, image, secrets) for node in users)))[0]
         # The image may exist for only one of the cluster's architectures.
         by_architecture: dict[str, str] = {}

@@ -9,6 +9,7 @@ from collections import defaultdict
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.api.grpc.folder_copies import delete_pods
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -273,6 +274,9 @@ async def test_a_move_ends_a_pod_that_runs_once_only_by_force(site, retries, for
     assert is_deleted == bool(retries or force)
     if not is_deleted:
         assert "it runs only once" in read_copies(await site.volume("a")).ended.message
+        with pytest.raises(BadRequest, match="it runs only once"):
+            # The restore of a folder has the same rule.
+            await delete_pods(site.objects, [pod], force=False)
 
 
 async def test_an_idle_volume_writes_nothing(site):

@@ -54,7 +54,8 @@ def plan(observed: VolumeObserved) -> CopyStep:
     # the annotation `orchestra.dev/at-most-one: "true"`.
     failover_at_ns = max(each.dead_at_ns(observed.node, lost_since_ns) for each in members)
     if _is_drained(observed, members):
-        failover_at_ns = lost_since_ns + RECONNECT_GRACE_NS
+        # If the agent only reconnects, a handover is tidier. But `compose up` waits just 10 s for a node.
+        failover_at_ns = lost_since_ns + RECONNECT_GRACE_NS // 2
     if observed.now_ns < failover_at_ns:
         return Wait(failover_at_ns)
     copies = observed.copies()
