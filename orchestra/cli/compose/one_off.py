@@ -121,7 +121,10 @@ async def _plan(
     changed_project = _with_overrides(project, service, overrides, mates)
     if changed_project is not project:
         foreign_claims = await read_foreign_claims(update.deployed, changed_project, update.target)
-        changed = convert(changed_project, replace(update.target, foreign_claims=foreign_claims))
+        # --volume takes only this container off the service's data.
+        starts_empty = update.target.starts_empty or bool(overrides.volumes)
+        target = replace(update.target, foreign_claims=foreign_claims, starts_empty=starts_empty)
+        changed = convert(changed_project, target)
         if folders := folders_in_claims(plain, changed):
             raise OrchestraError(
                 f"--volume: the service does not run on this machine, so it cannot see {folders[0]}. Pass "

@@ -45,7 +45,7 @@ REUSE_DATA: Final = switch(
     "reuse-data", "Give bind mounts such as ./data the data that they had in another folder."
 )
 START_EMPTY: Final = switch(
-    "start-empty", "Let new volumes start empty, although Docker or a folder of the project has their data."
+    "start-empty", "Let new volumes and folders start empty, although their data is elsewhere."
 )
 SCALE: Final = Flag(
     "scale", "The number of a service's replicas, as SERVICE=NUMBER; may be repeated.", type="array"

@@ -49,6 +49,7 @@ class Context:
         self.objects: dict[tuple[str, str, str], tuple[ApiObject, KeyPath]] = {}
         # As in `Conversion`.
         self.local_folders: dict[str, str] = {}
+        self.leaves_data = False
         # The names of Services, workloads and containers.
         self.service_names = NameAllocator(_SERVICE_NAME_MAX)
         for name in self.services:

@@ -6,6 +6,7 @@ from orchestra.compose.conversion.checks.own_names import check_own_names
 from orchestra.compose.conversion.claims import Claims
 from orchestra.compose.conversion.containers import configure_container
 from orchestra.compose.conversion.context import Context
+from orchestra.compose.conversion.data.empty_starts import check_empty_starts
 from orchestra.compose.conversion.data.saved_files import add_saved_files
 from orchestra.compose.conversion.docker_api.details import add_details
 from orchestra.compose.conversion.groups import group_services
@@ -63,6 +64,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
     locations = Locations(context, claims.stored.keys())
     add_mounts(context, groups, claims, locations)
     place_data(context, groups, claims, locations)
+    check_empty_starts(context, groups, claims, locations)
     locations.add_config_map()
 
     published = add_services(context, groups)
@@ -87,6 +89,7 @@ def convert(project: Project, target: Target, *, validates: bool = True) -> Conv
         services,
         project.disabled_services,
         context.local_folders,
+        context.leaves_data,
     )
 
 

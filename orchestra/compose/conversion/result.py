@@ -61,6 +61,8 @@ class Conversion:
     disabled_services: Collection[str] = ()
     # By the name of a claim that stands for a bind mount, its folder on this machine, if that has files.
     local_folders: Mapping[str, str] = field(default_factory=dict)
+    # Whether a service would start empty in place of its data, which needs `Target.starts_empty`.
+    leaves_data: bool = False
 
     @property
     def has_errors(self) -> bool:

@@ -108,7 +108,7 @@ class Target:
     # The data that the caller is about to copy into new claims: the names of volumes, even of external ones,
     # and the identities of folders.
     imported_volumes: Collection[str] = ()
-    # The user says that new claims start empty, although Docker or a local folder has data for them.
+    # The user says that new claims and folders start empty, although their data is elsewhere.
     starts_empty: bool = False
     # The services that get empty anonymous volumes. The caller has detached their claims in `existing`.
     renewed_services: Collection[str] = ()

@@ -29,9 +29,10 @@ class PlanRequest(NamedTuple):
     env: str = ""
     # The name of a project whose texts give it none.
     name: str = ""
-    # The options -n and --remove-orphans of `orchestra compose up`.
+    # The options -n, --remove-orphans and --start-empty of `orchestra compose up`.
     namespace: str = ""
     remove_orphans: bool = False
+    start_empty: bool = False
     # Random text for the names of new Secrets. Two plans are equal only if their requests have the same salt.
     # If it is "", the child process chooses one.
     salt: str = ""
@@ -100,6 +101,8 @@ class Plan(TypedDict):
     notes: list[PlanNote]
     # The services that are deployed, but are not in the file any more.
     orphans: list[str]
+    # Whether a service would start empty in place of its data, which is an error without `start_empty`.
+    leaves_data: bool
     # The references of the project's images that `PlanRequest.images` lacks. Until these have been read, the
     # plan has no claims for their VOLUMEs, except for claims that exist already.
     unread_images: list[str]

@@ -103,6 +103,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
         existing=existing,
         foreign_claims=None,
         keeps_files=True,
+        starts_empty=request.start_empty,
         images={
             reference: conversion.ImageFacts(settings["volumes"], settings["ports"], settings["health_test"])
             for reference, settings in request.images.items()
@@ -130,6 +131,7 @@ def plan(project: Project, request: PlanRequest, facts: ClusterFacts) -> Plan:
     own = Context(project, target).own_existing()
     templates = filter(None, map(template_of, own))
     result["exists"] = bool(own)
+    result["leaves_data"] = converted.leaves_data
     result["deployed_services"] = sorted(
         {origin.service for each in templates for origin in conversion.containers_of(each).values()}
     )
@@ -208,6 +210,7 @@ def _plan_without_steps(notes: list[PlanNote]) -> Plan:
         deployed_services=[],
         notes=notes,
         orphans=[],
+        leaves_data=False,
         unread_images=[],
         unpulled_images=[],
         delete_before=[],

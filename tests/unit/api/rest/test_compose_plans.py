@@ -188,6 +188,19 @@ def test_plans_with_the_same_salt_name_their_secrets_alike():
     assert first == again != other
 
 
+def test_taking_a_service_off_its_data_needs_a_confirmation():
+    text = "services: {db: {image: db, volumes: ['./data:/data']}}"
+    first = plan_of(text)
+    for step in first["apply"]:
+        if step["object"]["kind"] == "PersistentVolumeClaim":
+            step["object"]["spec"]["volumeName"] = "bound"
+    changed = text.replace("./data", "./dta")
+    refused = plan_of(changed, first)
+    assert (refused["leaves_data"], refused["apply"]) == (True, [])
+    assert "has its data in the claim data" in errors(refused)[0]["message"]
+    assert plan_of(changed, first, start_empty=True)["apply"]
+
+
 def test_a_renamed_service_gets_its_data_only_after_the_orphan_is_deleted():
     first = plan_of(DATABASE)
     renamed = DATABASE.replace("db:", "store:")

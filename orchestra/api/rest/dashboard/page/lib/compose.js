@@ -13,6 +13,7 @@ import { findKind, groupOf, pathOf } from "./kinds.js";
  * @property {string} name
  * @property {string} namespace
  * @property {boolean} remove_orphans
+ * @property {boolean} start_empty
  * @property {Record<string, Json>} images by reference, the images' settings
  */
 /** @typedef {{ level: "error" | "warning" | "info", file: string, line: number, message: string, field?: string }} Note */
@@ -32,6 +33,7 @@ import { findKind, groupOf, pathOf } from "./kinds.js";
  * @property {string[]} deployed_services
  * @property {Note[]} notes
  * @property {string[]} orphans
+ * @property {boolean} leaves_data
  * @property {string[]} unread_images
  * @property {string[]} unpulled_images
  * @property {PlanStep[]} delete_before

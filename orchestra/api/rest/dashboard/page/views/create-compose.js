@@ -104,6 +104,9 @@ export function ComposeTab() {
   /** @param {Partial<typeof settings>} fields */
   const change = (fields) => setSettingsText(JSON.stringify({ ...settings, ...fields }));
   const [removesOrphans, setRemovesOrphans] = useState(false);
+  // The choice to start empty holds only for the texts for which it was made.
+  const [emptyStartOf, setEmptyStartOf] = useState("");
+  const texts = settingsText + text;
   // `confirmPlan` adds to this object.
   const [images] = useState(/** @type {Record<string, Json>} */ ({}));
   const [selected, setSelected] = useState(/** @type {{ line: number } | undefined} */ (undefined));
@@ -118,6 +121,7 @@ export function ComposeTab() {
     name: settings.name.trim(),
     namespace: settings.namespace.trim(),
     remove_orphans: removesOrphans,
+    start_empty: emptyStartOf === texts,
   };
   const key = JSON.stringify(request);
   const isSettled = useSettled(key, PAUSE_MS) === key;
@@ -232,6 +236,10 @@ export function ComposeTab() {
           { class: "blocks", "aria-busy": !current.value },
           plan.project && p(null, strong(null, subject(plan))),
           noteList(notes, (line) => setSelected({ line })),
+          plan.leaves_data &&
+            checkbox("Start empty, without that data", request.start_empty, (isChecked) =>
+              setEmptyStartOf(isChecked ? texts : ""),
+            ),
           plan.orphans.length > 0 &&
             checkbox(
               `Remove orphans (deployed services that are not in this file): ${plan.orphans.join(", ")}`,
