@@ -10,7 +10,7 @@ from orchestra.objects.findings import deleted_claims
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD, STORAGE_CLASS
 from orchestra.objects.times import ns_of
-from orchestra.objects.volumes import are_bound, matching, storage_class_name_of
+from orchestra.objects.volumes import are_bound, link_source, matching, storage_class_name_of
 from orchestra.pb import core, storage
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 _BY_CLAIM = "volume-claim"
 _BY_VOLUME = "volume-name"
+_BY_LINK = "link-source"
 _FREE_BY_CLASS = "free-class"
 # The index of pods by claim lists all pods that have any claim under this value. It is no claim's key.
 _ANY_CLAIM = "*"
@@ -42,6 +43,7 @@ class VolumeCaches:
             _FREE_BY_CLASS,
             lambda volume: [] if volume.spec.claimRef.name else [storage_class_name_of(volume)],
         )
+        self.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [link_source(volume)])))
         self.claims.add_index(_BY_VOLUME, lambda claim: [claim.spec.volumeName or matching.UNBOUND])
 
     def claim(self, key: str) -> storage.PersistentVolumeClaim | None:
@@ -93,6 +95,15 @@ class VolumeCaches:
     def volumes_for(self, key: str) -> list[storage.PersistentVolume]:
         """The volumes whose claimRef names a claim. If `key` is UNBOUND, the volumes without a claimRef."""
         return self.volumes.by_index(_BY_CLAIM, key)
+
+    def links_to(self, volume_name: str) -> list[storage.PersistentVolume]:
+        """The links that have this source."""
+        return self.volumes.by_index(_BY_LINK, volume_name)
+
+    def sharers_of(self, volume_name: str) -> list[storage.PersistentVolumeClaim]:
+        """The claims that are bound to the links of a volume."""
+        claims = (each for link in self.links_to(volume_name) for each in self.claims_for(link.metadata.name))
+        return [each for each in claims if self.volume_of(each) is not None]
 
     def free_volumes(self, storage_class: str) -> list[storage.PersistentVolume]:
         """The volumes of a class that have no claimRef."""

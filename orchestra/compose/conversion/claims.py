@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from orchestra.compose.conversion.context import Context
-from orchestra.compose.conversion.data.sharing import LINK_PREFIX, SharedVolume
+from orchestra.compose.conversion.data.sharing import SharedVolume
 from orchestra.compose.conversion.data.volume_names import VOLUME_NAME, claim_name, has_own_name
 from orchestra.compose.conversion.extension import EXTENSION, VolumeExtension, volume_extension
 from orchestra.compose.conversion.labels import (
@@ -23,9 +23,11 @@ from orchestra.compose.conversion.labels import (
 from orchestra.compose.model import Volume
 from orchestra.compose.project import KeyPath, Project
 from orchestra.objects import kinds, names, volumes
+from orchestra.objects.copying import copy_field
 from orchestra.objects.findings.deleted_claims import undelete_command
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
+from orchestra.objects.volumes.links import INHERITED, LINK_PREFIX
 from orchestra.objects.volumes.project_files import FILES_LABEL
 from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN
 from orchestra.pb import storage
@@ -111,6 +113,10 @@ class Claims:
             shared.bind(claim, original)
         elif stored is not None and stored.spec.volumeName.startswith(LINK_PREFIX):
             claim.spec.CopyFrom(stored.spec)
+        elif stored is not None and INHERITED in stored.metadata.annotations:
+            # `apply` has set these for the link, and would try to remove them.
+            for field in ("volumeName", "storageClassName"):
+                copy_field(field, claim.spec, stored.spec)
         return name
 
     def _name_of_volume(self, key: str) -> str:

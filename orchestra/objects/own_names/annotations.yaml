@@ -1142,6 +1142,11 @@ sections:
       by: "`orchestra compose`"
       means: The volume has no data of its own, and gives its claim the files of the named volume.
       see: reference/compose.md#volumes-that-projects-share
+    orchestra.dev/inherited:
+      where: annotation of a PersistentVolumeClaim
+      by: the leader
+      means: The claim has taken over this volume, whose files it shared, after the volume's own claim was deleted.
+      see: reference/compose.md#volumes-that-projects-share
     orchestra.dev/shared-with:
       where: annotation of a PersistentVolume
       by: the leader

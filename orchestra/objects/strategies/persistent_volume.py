@@ -18,7 +18,7 @@ from orchestra.objects.printers.storage import (
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes import home_of, move_home, node_of, storage_class_name_of
+from orchestra.objects.volumes import home_of, link_source, move_home, node_of, storage_class_name_of
 from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import storage
 
@@ -153,8 +153,8 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
                 "spec.volumeMode", new.spec.volumeMode
             )
         # Unlike Kubernetes, Orchestra itself provisions volumes on a node's disk, and can move them to
-        # another node, which changes their nodeAffinity. `node_of` is "" for any other volume.
-        may_move = node_of(old) and node_of(new)
+        # another node, which changes their nodeAffinity and that of their links.
+        may_move = (node_of(old) and node_of(new)) or link_source(old)
         if (
             old.spec.HasField("nodeAffinity")
             and new.spec.nodeAffinity != old.spec.nodeAffinity

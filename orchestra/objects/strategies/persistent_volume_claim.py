@@ -23,6 +23,7 @@ from orchestra.objects.volumes import (
     storage_bytes,
     storage_class_name_of,
 )
+from orchestra.objects.volumes.links import INHERITED, LINK_PREFIX
 from orchestra.pb import core, storage
 
 DOCS = {
@@ -130,6 +131,10 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         ):
             # The admission plugin ClaimClass checks that the volume has this class.
             reverted.storageClassName = old.spec.storageClassName
+        if old.spec.volumeName.startswith(LINK_PREFIX) and INHERITED in new.metadata.annotations:
+            # The admission plugin ClaimClass checks that the volume names this claim, and has this class.
+            reverted.volumeName = old.spec.volumeName
+            copy_field("storageClassName", reverted, old.spec)
         if old.status.phase == "Bound":
             reverted.ClearField("volumeAttributesClassName")
             if old.spec.HasField("volumeAttributesClassName"):

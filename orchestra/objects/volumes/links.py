@@ -2,15 +2,23 @@
 
 A *link* is a PersistentVolume with the path and the node of such a volume, its *source*. It has no data of
 its own, and is deleted with its claim. While a source has links, its data is neither erased, even after its
-own claim is gone, nor moved or replaced. Creating a link takes the permission to create PersistentVolumes,
+own claim is gone, nor moved. Creating a link takes the permission to create PersistentVolumes,
 with which one can mount any folder of a node anyway.
+
+Once a source's own claim has been deleted, the claim of a link *inherits* it: that claim is bound to the
+source, and its link is deleted. It had all the files before, so nobody gains access to anything.
 """
 
 from typing import Final
 
 from orchestra.objects import volumes
+from orchestra.objects.copying import copy_of
 from orchestra.pb import storage
 
+# The names of the links begin with it.
+LINK_PREFIX: Final = "compose-link-"
+# On a claim: the name of the volume that it has inherited.
+INHERITED: Final = "orchestra.dev/inherited"
 # On a source: the claims of its links, as NAMESPACE/NAME, sorted and separated by commas.
 SHARED_WITH: Final = "orchestra.dev/shared-with"
 
@@ -38,6 +46,16 @@ def new_link(original: storage.PersistentVolume) -> storage.PersistentVolume:
     link.spec.persistentVolumeSource.local.path = volumes.data_path(original)
     volumes.set_node(link, node_of(original))
     return link
+
+
+def following(link: storage.PersistentVolume, source: storage.PersistentVolume) -> storage.PersistentVolume:
+    """Returns a copy of a link with the node and the hold of its source, which a restore changes."""
+    changed = copy_of(link)
+    volumes.set_node(changed, volumes.node_of(source))
+    changed.metadata.annotations.pop(volumes.HOLD, None)
+    if volumes.HOLD in source.metadata.annotations:
+        changed.metadata.annotations[volumes.HOLD] = source.metadata.annotations[volumes.HOLD]
+    return changed
 
 
 def why_fixed(volume: storage.PersistentVolume) -> str:

@@ -65,6 +65,9 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
         raise VolumeFailure(f"{title} is not bound")
     if why := catalog.why_unusable(volume):
         raise VolumeFailure(why)
+    # A link gets the hold of its source only a moment later.
+    if (source := catalog.volumes.get(volumes.link_source(volume))) and (why := catalog.why_unusable(source)):
+        raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")
     other_users = catalog.users(volume.metadata.name) - {pod.metadata.uid}
@@ -132,7 +135,9 @@ class PersistentVolumes:
             name: bound_volume(self._catalog, node, pod, name) for name in volumes.claim_names(pod)
         }
         names = {volume.metadata.name for volume in self._bound.values()}
-        self._catalog.use(pod.metadata.uid, names)
+        # Backups and restores of a source must know the pods of its links.
+        sources = set(map(volumes.link_source, self._bound.values())) - {""}
+        self._catalog.use(pod.metadata.uid, names | sources)
         self._shared = {name for name in names - used_alone if len(self._catalog.users(name)) > 1}
 
     def resume(self) -> None:
@@ -173,7 +178,8 @@ class PersistentVolumes:
             volume.spec.persistentVolumeSource.nfs.CopyFrom(pod_volume.volumeSource.nfs)
         else:
             volume = self._bound[volumes.claim_name(self._pod, pod_volume)]
-            (self._directory.used / volume.metadata.name).mkdir(parents=True, exist_ok=True)
+            for name in filter(None, (volume.metadata.name, volumes.link_source(volume))):
+                (self._directory.used / name).mkdir(parents=True, exist_ok=True)
         _check_mode(self._pod, pod_volume.name, volume.spec.volumeMode)
         if is_csi(volume):
             return

@@ -10,12 +10,12 @@ from orchestra.cli.compose.data.model import COPIED_FROM, DockerContainer, volum
 from orchestra.cli.compose.projects import Workload
 from orchestra.compose.conversion import Conversion, Target
 from orchestra.compose.conversion.binds import source_name
-from orchestra.compose.conversion.data.sharing import LINK_PREFIX
 from orchestra.compose.conversion.placement import takes_new_pods
 from orchestra.compose.conversion.plans import used_objects
 from orchestra.compose.project import Project
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
+from orchestra.objects.volumes.links import LINK_PREFIX
 from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import storage
 

@@ -136,6 +136,7 @@ class _Places:
         files = self._context.target.files
         assert files is not None
         try:
+            path = files.real_path(path)
             info = files.stat(path)
             if not stat.S_ISDIR(info.mode):
                 return True if info.size else None

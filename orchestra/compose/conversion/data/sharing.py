@@ -19,8 +19,6 @@ from orchestra.objects.volumes import links
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.pb import storage
 
-# The names of the links begin with it.
-LINK_PREFIX: Final = "compose-link-"
 _ONE_NAMESPACE: Final = "To share it, put both projects into one namespace with -n"
 
 
@@ -127,7 +125,9 @@ class SharedVolume:
         left = [
             each.metadata.name for each in unused if volumes.link_source(each) == volumes.link_source(link)
         ]
-        link.metadata.name = min(left, default=LINK_PREFIX + digest(f"{context.target.salt} {name}", 20))
+        link.metadata.name = min(
+            left, default=links.LINK_PREFIX + digest(f"{context.target.salt} {name}", 20)
+        )
         link.metadata.labels[NAMESPACE_LABEL] = context.namespace
         link.spec.claimRef.namespace = context.namespace
         link.spec.claimRef.name = name

@@ -19,7 +19,7 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.claims import CANNOT_MIRROR, ClaimObserved, plan_claim
-from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan_volume
+from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan_inheritance, plan_volume
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     NODE,
@@ -31,6 +31,7 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.policies.budgets import disrupted_since_ns
 from orchestra.objects.times import ns_of
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.matching import (
     UNBOUND,
     claim_key,
@@ -47,8 +48,6 @@ from orchestra.store.volume_caches import VolumeCaches
 
 # The index of the volumes that are being filled with a copy, by the name of their source.
 _BY_SOURCE = "copy-source"
-# The index of the links, by the name of their source.
-_BY_LINK = "link-source"
 # The index of the claims that wait for a populator, and of their prime claims, by `population_id`.
 _BY_POPULATION = "population"
 
@@ -71,7 +70,6 @@ class BinderReconciler:
         # The uids of the deleted claims with a disrupted pod, which may be gone before they are reconciled.
         self._disrupted: set[str] = set()
         caches.volumes.add_index(_BY_SOURCE, lambda volume: [source_of(volume)] if source_of(volume) else [])
-        caches.volumes.add_index(_BY_LINK, lambda volume: list(filter(None, [volumes.link_source(volume)])))
         caches.claims.add_index(_BY_POPULATION, lambda claim: list(filter(None, [population_id(claim)])))
         caches.pods.subscribe(self._pod_changed)
         caches.claims.subscribe(self._claim_changed)
@@ -112,7 +110,8 @@ class BinderReconciler:
         self, old: storage.PersistentVolume | None, new: storage.PersistentVolume | None
     ) -> None:
         volume = latest(old, new)
-        self._enqueue([volume, *self._caches.claims_for(volume.metadata.name)])
+        name = volume.metadata.name
+        self._enqueue([volume, *self._caches.claims_for(name), *self._caches.links_to(name)])
         if old is not None and source_of(old):
             self.queue.add(("", source_of(old)))
         if volumes.link_source(volume):
@@ -223,9 +222,14 @@ class BinderReconciler:
     async def _plan_volume(self, volume: storage.PersistentVolume) -> BinderStep:
         nodes = [node for node in volumes.holders(volume) if self._nodes.get("", node) is not None]
         claim = await self._claim_of(volume.spec.claimRef)
+        source = self._caches.volumes.get("", volumes.link_source(volume))
+        if source is not None and volumes.node_of(source) and links.following(volume, source) != volume:
+            return BinderStep("update", links.following(volume, source))
+        if step := plan_inheritance(volume, claim, self._caches.sharers_of(volume.metadata.name)):
+            return step
         copies = self._caches.volumes.by_index(_BY_SOURCE, volume.metadata.name)
         is_being_copied = not all(map(volumes.is_marked_for_erasure, copies))
-        linked = set(map(reservation_key, self._caches.volumes.by_index(_BY_LINK, volume.metadata.name)))
+        linked = set(map(reservation_key, self._caches.links_to(volume.metadata.name)))
         return plan_volume(
             volume, claim, nodes, self._clock.wall_ns(), is_being_copied=is_being_copied, linked_claims=linked
         )

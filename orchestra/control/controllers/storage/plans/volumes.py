@@ -8,7 +8,7 @@ To have the data erased, the plan "marks the volume for erasure": it sets the an
 volume's uid. Each holder that has erased its files is added to the list in the annotation `ERASED_ON`.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
@@ -17,8 +17,9 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, ObjectT
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import csi, links
+from orchestra.objects.volumes.matching import claim_key
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
-from orchestra.pb import storage
+from orchestra.pb import core, storage
 
 # A volume's annotation. Its value is what `claim_deleted_value` returns.
 CLAIM_DELETED: Final = "orchestra.dev/claim-deleted"
@@ -57,6 +58,35 @@ def is_erasing_allowed(volume: storage.PersistentVolume) -> bool:
     ) == claim_deleted_value(volume)
 
 
+def plan_inheritance(
+    source: storage.PersistentVolume,
+    claim: storage.PersistentVolumeClaim | None,
+    sharers: Sequence[storage.PersistentVolumeClaim],
+) -> BinderStep | None:
+    """Returns the next of the two writes that pass a volume on, if one is due. It precedes `plan_volume`.
+
+    `sharers` are the claims that are bound to its links. Their pods go on throughout.
+    """
+    if claim is not None:
+        if all(each.metadata.uid != claim.metadata.uid for each in sharers):
+            return None
+        bound = with_annotation(claim, links.INHERITED, source.metadata.name)
+        bound.spec.volumeName = source.metadata.name
+        bound.spec.storageClassName = source.spec.storageClassName
+        message = f"the volume's own claim was deleted, so it now belongs to {claim_key(claim)}"
+        return BinderStep("update", bound, ("Normal", "Inherited", message))
+    heirs = [each for each in sharers if not each.metadata.HasField("deletionTimestamp")]
+    is_ending = source.metadata.HasField("deletionTimestamp") or volumes.is_marked_for_erasure(source)
+    if not heirs or is_ending or not is_erasing_allowed(source):
+        return None
+    heir = min(heirs, key=claim_key).metadata
+    changed = without_annotations(source, CLAIM_DELETED)
+    changed.spec.claimRef.MergeFrom(
+        core.ObjectReference(namespace=heir.namespace, name=heir.name, uid=heir.uid)
+    )
+    return BinderStep("update", changed)
+
+
 def plan_volume(
     volume: storage.PersistentVolume,
     claim: storage.PersistentVolumeClaim | None,
@@ -82,6 +112,9 @@ def plan_volume(
         return BinderStep(
             "update", shared if linked_claims else without_annotations(volume, links.SHARED_WITH)
         )
+    if claim is not None and claim.spec.volumeName == volumes.link_source(volume) != "":
+        # The claim has inherited the link's source.
+        claim = None
     if volumes.link_source(volume) and claim is None and volume.spec.claimRef.uid and not is_deleted:
         return BinderStep("delete", volume)
     if claim is None and has_delete_policy and is_erasing_allowed(volume):

@@ -17,10 +17,10 @@ from orchestra.objects.volumes import (
     ATTRIBUTES_PROTECTION,
     CLAIM_PROTECTION,
     VOLUME_PROTECTION,
-    are_bound,
     storage_bytes,
     storage_class_name_of,
 )
+from orchestra.objects.volumes.links import LINK_PREFIX
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupPlugin
@@ -62,7 +62,7 @@ class StorageProtection(Plugin):
 
 
 class ClaimClass(LookupPlugin["storage.PersistentVolumeClaim"]):
-    """Lets a claim change its class only to the one to which its volume has moved."""
+    """Lets a claim take only the class of its moved volume, and inherit only a volume that names it."""
 
     kinds = (PERSISTENT_VOLUME_CLAIM,)
     operations = (UPDATE,)
@@ -70,11 +70,15 @@ class ClaimClass(LookupPlugin["storage.PersistentVolumeClaim"]):
     async def admit(self, request: "Request[storage.PersistentVolumeClaim]") -> None:
         name = request.obj.spec.storageClassName
         old = request.existing
-        if old.spec.storageClassName not in ("", name):
-            bound = old.spec.volumeName
+        bound = request.obj.spec.volumeName
+        changes_volume = old.spec.volumeName.startswith(LINK_PREFIX) and bound != old.spec.volumeName
+        if changes_volume or old.spec.storageClassName not in ("", name):
             volume = await self._lookups.get(request, PERSISTENT_VOLUME, bound) if bound else None
-            if volume is None or not are_bound(old, volume) or volume.spec.storageClassName != name:
-                raise request.forbidden("only `orchestra volume move --class` changes a claim's class")
+            is_own = volume is not None and volume.spec.claimRef.uid == old.metadata.uid
+            if volume is None or not is_own or volume.spec.storageClassName != name:
+                raise request.forbidden(
+                    "a claim keeps its volume, and only `orchestra volume move --class` changes its class"
+                )
 
 
 class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):

@@ -14,14 +14,21 @@ from orchestra.control.controllers.storage.plans.copies import cleanup, failover
 from orchestra.control.controllers.storage.plans.copies.model import CopyStep, VolumeObserved, Wait
 from orchestra.objects import volumes
 from orchestra.objects.volumes import links
-from orchestra.objects.volumes.copies import ASKED, CONVERT, INSTALLING, MOVE, RECLASS, RESTORE
+from orchestra.objects.volumes.copies import ASKED, CONVERT, INSTALLING, MOVE, RECLASS, RESTORE, Task
+
+
+def _relocates(observed: VolumeObserved, task: Task) -> bool:
+    """A restore counts only if it leaves a node on which the pods of the links could be placed again."""
+    if task.verb == RESTORE:
+        return task.node not in ("", observed.node) and observed.is_connected(observed.node)
+    return task.verb in (MOVE, CONVERT, RECLASS)
 
 
 def _plan_task(observed: VolumeObserved) -> CopyStep:
     copies = observed.copies()
     task = copies.task
     if task is not None and task.verb in (MOVE, RESTORE, CONVERT, RECLASS):
-        if task.stage == ASKED and links.why_fixed(observed.volume):
+        if task.stage == ASKED and _relocates(observed, task) and links.why_fixed(observed.volume):
             return tasks.give_up(observed, links.why_fixed(observed.volume))
         # A claim may also be deleted during the copy. In the stage INSTALLING, the pods have stopped already.
         why = observed.why_pods_must_stay(observed.pods)
