@@ -54,11 +54,16 @@ class ClaimedVolume:
     timeout_seconds: float = 0
 
     async def fetch(self) -> storage.PersistentVolume:
-        """Fetches the claim's PersistentVolume, which must be one that Orchestra has provisioned."""
+        """Fetches the claim's PersistentVolume, which must be one that Orchestra has provisioned.
+
+        For a link, it fetches the source.
+        """
         client = self.client
         claim = await client.get(PERSISTENT_VOLUME_CLAIM, self.namespace, self.name)
         if claim.spec.volumeName:
             volume: storage.PersistentVolume = await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+            if volumes.link_source(volume) and volumes.are_bound(claim, volume):
+                return await client.get(PERSISTENT_VOLUME, "", volumes.link_source(volume))
             if not volumes.node_of(volume):
                 raise OrchestraError(
                     f'claim "{self.name}" has the volume "{volume.metadata.name}", which Orchestra has not '

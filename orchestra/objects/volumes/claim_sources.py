@@ -24,6 +24,7 @@ _IS_DEVICE: Final = f"it is a block device: {_USE_A_DUMP}"
 _IS_UNSUPPORTED: Final = f"nodes cannot mount its storage: {_USE_A_DUMP}"
 # The beginnings of `DataSource.left_out` for data that nobody has chosen to leave out.
 UNREADABLE: Final = (_IS_DEVICE, _IS_UNSUPPORTED, UNKNOWN_NODE)
+SHARES_FILES: Final = "it only shares the files of the volume"
 _ONLY_READ: Final = "its pods only read it"
 
 
@@ -144,7 +145,7 @@ class _VolumeData:
         """For a volume that is neither provisioned nor a folder."""
         volume = self._volume
         if volumes.link_source(volume):
-            return f"it only shares the files of the volume {volumes.link_source(volume)}"
+            return f"{SHARES_FILES} {volumes.link_source(volume)}"
         if volume.spec.volumeMode == "Block":
             return _IS_DEVICE
         if volume.spec.persistentVolumeSource.HasField("hostPath"):

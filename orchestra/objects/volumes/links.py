@@ -28,6 +28,11 @@ def sharing_claims(volume: storage.PersistentVolume) -> list[str]:
     return [each for each in volume.metadata.annotations.get(SHARED_WITH, "").split(",") if each]
 
 
+def source_name(volume: storage.PersistentVolume) -> str:
+    """Returns the name of the volume that has the data: a link's source, or else the volume itself."""
+    return volumes.link_source(volume) or volume.metadata.name
+
+
 def node_of(volume: storage.PersistentVolume) -> str:
     """Returns the node of a link or of a provisioned volume, or "" for other volumes."""
     if not volumes.link_source(volume):
@@ -39,7 +44,7 @@ def node_of(volume: storage.PersistentVolume) -> str:
 def new_link(original: storage.PersistentVolume) -> storage.PersistentVolume:
     """Returns a link to the data of a provisioned volume or of another link. It lacks a name and a claim."""
     link = storage.PersistentVolume()
-    link.metadata.annotations[volumes.LINK_TO] = volumes.link_source(original) or original.metadata.name
+    link.metadata.annotations[volumes.LINK_TO] = source_name(original)
     link.spec.capacity["storage"].CopyFrom(original.spec.capacity["storage"])
     link.spec.accessModes.append("ReadWriteOnce")
     link.spec.persistentVolumeReclaimPolicy = "Retain"

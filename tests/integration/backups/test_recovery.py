@@ -232,3 +232,42 @@ async def test_a_backup_names_each_source_that_it_counts_as_missing(site, tmp_pa
     await pipes.type("compose up -d")
     said = await pipes.type(f"snapshot save {tmp_path}/backup --volumes")
     assert "It lacks the path ./pipe in namespace pipes" in said.err
+
+
+SHARED = """
+services:
+  db:
+    image: busybox
+    restart: always
+    stop_grace_period: 0s
+    command: [sleep, "999"]
+    volumes: ["store:/data"]
+volumes: {store: {name: pad_data}}
+"""
+
+
+async def test_a_volume_is_restored_under_each_project_that_uses_it(site, tmp_path):
+    old, new = site.project("pad", SHARED), site.project("pad3", SHARED)
+
+    async def restore():
+        await shell(new, "db", "echo spoiled >/data/rows")
+        await new.type("backup restore pad3")
+        await new.type("compose up -d")
+        return await shell(new, "db", "cat /data/rows")
+
+    await old.type("compose up -d")
+    await shell(old, "db", "echo first >/data/rows")
+    await enable(old, tmp_path)
+    await new.type("compose up -d")
+    assert "pad_data" in (await new.type("backup list pad3")).out
+    assert await restore() == "first\n"
+    await old.type("compose up -d")
+    assert await shell(old, "db", "cat /data/rows") == "first\n"
+
+    await old.type("delete namespace pad")
+    await new.type("wait pvc/pad-data -n pad3 --for=jsonpath={.spec.storageClassName}=local")
+    assert "Bound" in (await new.type("volume ls -n pad3")).out
+    assert await restore() == "first\n"
+    fresh = site.project("fresh", SHARED.replace("pad", "fresh"))
+    await fresh.type("compose up -d")
+    assert "no backup has" in (await fresh.type("backup restore fresh", code=1)).err

@@ -159,7 +159,7 @@ def _data_of(foreign: ForeignClaim) -> str:
     metadata = foreign.claim.metadata
     if foreign.volume is None:
         return f"{metadata.namespace}/{metadata.name}"
-    return volumes.link_source(foreign.volume) or foreign.volume.metadata.name
+    return links.source_name(foreign.volume)
 
 
 def _holders(foreign: Sequence[ForeignClaim]) -> str:

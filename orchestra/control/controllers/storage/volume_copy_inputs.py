@@ -22,9 +22,9 @@ from orchestra.control.controllers.storage.plans.copies.model import (
 )
 from orchestra.objects import volumes
 from orchestra.objects.kinds import JOB, NODE
-from orchestra.objects.volumes import snapshots
+from orchestra.objects.volumes import links, snapshots
 from orchestra.objects.volumes.copies import MOVE, read_copies
-from orchestra.objects.volumes.matching import is_in_topology
+from orchestra.objects.volumes.matching import claim_key, is_in_topology
 from orchestra.objects.workloads.replacements import job_name_of
 from orchestra.pb import batch, core, storage
 from orchestra.store.informer import BY_NODE
@@ -92,17 +92,17 @@ class VolumeObserver:
         return claim if claim is not None and volumes.are_bound(claim, volume) else None
 
     def volumes_of(self, pod: core.Pod, names: Sequence[str]) -> list[storage.PersistentVolume]:
-        """Returns the volumes of the claims with these names in the pod's namespace."""
+        """Returns the volumes of the claims with these names in the pod's namespace, or their sources."""
         claims = (self.caches.claims.get(pod.metadata.namespace, name) for name in names)
         found = (self.caches.volume_of(claim) for claim in claims if claim is not None)
-        return [volume for volume in found if volume is not None]
+        return [self.caches.volumes.get("", links.source_name(it)) or it for it in found if it is not None]
 
     def job_of(self, pod: core.Pod) -> batch.Job | None:
         return self.jobs.get(pod.metadata.namespace, job_name_of(pod))
 
     def _pods(self, volume: storage.PersistentVolume) -> list[core.Pod]:
-        ref = volume.spec.claimRef
-        pods = self.caches.pods_using(f"{ref.namespace}/{ref.name}") if self.claim(volume) else ()
+        claims = filter(None, (self.claim(volume), *self.caches.sharers_of(volume.metadata.name)))
+        pods = (pod for claim in claims for pod in self.caches.pods_using(claim_key(claim)))
         return [pod for pod in pods if not is_finished(pod)]
 
     def _lost_since_ns(self, node: str) -> int | None:

@@ -160,7 +160,7 @@ class Catalog:
             )
 
     def repository_of(self, version: Version) -> Repository:
-        path = layout.volume_repository(version.backup.series, version.saved)
+        path = layout.volume_repository(version.backup.series, version.saved_under or version.saved)
         return Repository(self.destination, path, self._password, Traffic())
 
     async def open(self, backup: Backup) -> LocalBackup:

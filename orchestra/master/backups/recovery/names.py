@@ -16,12 +16,14 @@ from orchestra.master.backups.ledger.entries import is_stopped
 from orchestra.master.backups.restoring.history import SourceName, name_of
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.backup_choices import IS_EXCLUDED
-from orchestra.objects.volumes.backups import OPTED_OUT, DataSource
+from orchestra.objects.volumes.backups import OPTED_OUT, DataSource, SavedVolume
+from orchestra.objects.volumes.claim_sources import SHARES_FILES
 from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized
 from orchestra.objects.volumes.inventory import WORKLOAD_KINDS, data_sources
 from orchestra.objects.workloads.replica_claims import IDENTITY, replica_claims_of, replica_number
-from orchestra.pb import apps, core
+from orchestra.pb import apps, core, storage
 
 VOLUME: Final = "volume"
 PROJECT: Final = "project"
@@ -120,7 +122,17 @@ def sources_in_use(subjects: Subjects) -> set[SourceName]:
 
 
 def _is_left_out(source: DataSource) -> bool:
-    return bool(source.left_out) and not is_stopped(source)
+    return bool(source.left_out) and not is_stopped(source) and not source.left_out.startswith(SHARES_FILES)
+
+
+def provisioned_claims(objects: Objects) -> Iterator[SavedVolume]:
+    """Yields each claim that has the files of a provisioned volume, with that volume."""
+    uids = {each.metadata.uid for each in objects[kinds.PERSISTENT_VOLUME_CLAIM.resource]}
+    for volume in objects[kinds.PERSISTENT_VOLUME.resource]:
+        assert isinstance(volume, storage.PersistentVolume)
+        claim = volume.spec.claimRef
+        if claim.uid in uids and links.node_of(volume):
+            yield SavedVolume(claim.namespace, claim.name, links.source_name(volume))
 
 
 def volume_contents(source: SourceName, title: str) -> Contents:

@@ -44,6 +44,7 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
     named = [each.saved for each in versions.values()]
     if (
         not named
+        and not _has_data(subject, live)
         and subject.kind in (names.PROJECT, names.NAMESPACE)
         and await project_files.secrets_in(restore, subject.namespace)
     ):
@@ -61,6 +62,12 @@ async def restore_selection(catalog: Catalog, selection: Selection) -> int:
         if _moved(each, namespace) not in live:
             restore.reporter.hint(f"`orchestra backup restore {each}` also brings back that deleted workload")
     return code
+
+
+def _has_data(subject: Subject, live: Subjects) -> bool:
+    """Whether a project or a namespace has more to restore than its Compose files."""
+    has_excluded = any(it.is_excluded for each, it in live.items() if each.namespace == subject.namespace)
+    return has_excluded or bool(live.get(subject, Contents()).sources)
 
 
 def _named_alone(found: Found, versions: Mapping[SourceName, Version]) -> set[SavedVolume]:
@@ -89,7 +96,7 @@ async def _sources(catalog: Catalog, backup: Backup, versions: Mapping[SourceNam
     """Returns the sources of `backup`, with these versions in place of its own."""
     sources = SavedSources(catalog.restore, await catalog.open(backup))
     for version in versions.values():
-        sources.take_from(await catalog.open(version.backup), version.saved)
+        sources.take_from(await catalog.open(version.backup), version.saved, version.saved_under)
     return sources
 
 
@@ -111,6 +118,10 @@ async def _restore_deleted(
 async def _restore_lost(catalog: Catalog, selection: Selection, live: Subjects) -> int:
     used = names.sources_in_use(live)
     versions = _versions(catalog, used & catalog.histories.keys(), selection.at)
+    if not selection.namespace:
+        # A shared volume is restored once, through its own claim.
+        own = {each.saved for each in versions.values()}
+        versions = {name: each for name, each in versions.items() if each.saved_under not in own}
     catalog.lock(name for name in versions if selection.namespace in ("", name.namespace))
     for name, version in versions.items():
         if selection.namespace in ("", name.namespace):

@@ -8,7 +8,7 @@ from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.recovery import names
 from orchestra.master.backups.recovery.catalog import Catalog
 from orchestra.master.backups.recovery.names import VOLUME, Subject, Subjects
-from orchestra.master.backups.restoring.history import SourceName
+from orchestra.master.backups.restoring.history import SourceName, with_shared_versions
 from orchestra.master.backups.restoring.volumes import stored_objects
 from orchestra.master.backups.restoring.workloads import live_objects, readable
 from orchestra.objects.volumes.inventory import INVENTORY_KINDS
@@ -25,12 +25,20 @@ class Found(NamedTuple):
 
 
 async def live_subjects(catalog: Catalog) -> Subjects:
-    return names.subjects_of(await live_objects(catalog.restore.client))
+    return _subjects(catalog, await live_objects(catalog.restore.client))
 
 
 async def _saved_subjects(catalog: Catalog, backup: Backup) -> Subjects:
     stored = await stored_objects(await catalog.open(backup), with_secrets=False)
-    return names.subjects_of({kind.resource: readable(stored, kind) for kind in INVENTORY_KINDS})
+    return _subjects(
+        catalog, {kind.resource: readable(stored, kind) for kind in INVENTORY_KINDS}, backup.taken
+    )
+
+
+def _subjects(catalog: Catalog, objects: names.Objects, taken: int = 0) -> Subjects:
+    """Also lets the catalog know the backups of the volumes that these claims share, or have inherited."""
+    catalog.histories = with_shared_versions(catalog.histories, names.provisioned_claims(objects), taken)
+    return names.subjects_of(objects)
 
 
 def with_volumes(catalog: Catalog, *subjects: Subjects) -> tuple[Subjects, dict[SourceName, str]]:

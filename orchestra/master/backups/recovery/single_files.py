@@ -22,7 +22,8 @@ from orchestra.master.backups.recovery.selection import live_subjects, look_up
 from orchestra.master.backups.restoring.files import volumes_of
 from orchestra.master.backups.restoring.history import name_of
 from orchestra.master.backups.restoring.workloads import live_objects
-from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.kinds import PERSISTENT_VOLUME
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.claim_sources import is_mounted_storage
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra.objects.volumes.inventory import data_sources
@@ -173,7 +174,7 @@ async def restore_in_place(catalog: Catalog, selection: Selection) -> None:
         raise OrchestraError(f"{title} no longer exists: restore all of it, or set --output")
     target = VolumeInput(host_folder=live.folder, path=hit.path)
     if live.folder is None:
-        target.volume = (await restore.client.get(PERSISTENT_VOLUME_CLAIM, *name)).spec.volumeName
+        target.volume = links.source_name(await restore.client.get(PERSISTENT_VOLUME, "", live.saved.volume))
     if name not in names.named_alone(found.matches) and await _is_on_shared_storage(restore.client, target):
         raise OrchestraError(
             f"{title} is on storage that another cluster may use too. To write there, repeat the command "

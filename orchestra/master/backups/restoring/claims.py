@@ -31,6 +31,7 @@ from orchestra.objects.kinds import (
     STORAGE_CLASS,
 )
 from orchestra.objects.pods.phases import FINISHED
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.objects.workloads.replacements import job_name_of, why_needs_force
 from orchestra.pb import core, storage
@@ -63,6 +64,15 @@ async def create_claim(restore: Restore, stored: StoredObjects, claim: storage.P
     """
     claim.metadata.annotations[volumes.RESTORING] = volumes.AWAITS_DATA
     old_volume = stored.get(PERSISTENT_VOLUME, "", claim.spec.volumeName) if claim.spec.volumeName else None
+    if old_volume is not None and (
+        source := stored.get(PERSISTENT_VOLUME, "", volumes.link_source(old_volume))
+    ):
+        claim.spec.storageClassName = source.spec.storageClassName
+        claim.metadata.annotations[links.INHERITED] = source.metadata.name
+        restore.reporter.warn(
+            f"Warning: claim {claim.metadata.namespace}/{claim.metadata.name} gets a volume of its own. It "
+            f"had shared that of {source.spec.claimRef.namespace}/{source.spec.claimRef.name}"
+        )
     namespace_plan.unbind(claim, restore.request.storage_class)
     name = volumes.storage_class_name_of(claim)
     try:
@@ -155,7 +165,9 @@ async def _delete_pods(claim: ClaimedVolume, pods: Sequence[core.Pod]) -> None:
 
 def is_recreated(volume: storage.PersistentVolume, saved: SavedVolume) -> bool:
     """Whether a claim's volume began empty, after the one that was saved."""
-    return volume.metadata.name != saved.volume and volumes.RESTORED_FROM not in volume.metadata.annotations
+    return (
+        links.source_name(volume) != saved.volume and volumes.RESTORED_FROM not in volume.metadata.annotations
+    )
 
 
 async def finish_deletion(claim: ClaimedVolume, live: storage.PersistentVolumeClaim) -> None:
@@ -198,7 +210,7 @@ async def _restore_settings(
     if old_claim is not None:
         await restore_managers(claim.client, PERSISTENT_VOLUME_CLAIM, old_claim, live)
     old_volume = stored.get(PERSISTENT_VOLUME, "", saved.volume)
-    if old_volume is not None and live.spec.volumeName != saved.volume:
+    if old_volume is not None and (await claim.fetch()).metadata.name != saved.volume:
         patch = volume_patch(old_volume, await claim.fetch(), is_new=is_new)
         volume = await claim.client.patch(PERSISTENT_VOLUME, "", live.spec.volumeName, patch, "merge")
         await restore_managers(claim.client, PERSISTENT_VOLUME, old_volume, volume)

@@ -4,7 +4,7 @@ import itertools
 import tempfile
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -18,7 +18,7 @@ from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.progress import LEDGER_KEY
 from orchestra.master.backups.restoring.request import Reporter
 from orchestra.objects.copying import copy_of
-from orchestra.objects.volumes.backups import SavedVolume
+from orchestra.objects.volumes.backups import SavedVolume, describe
 from orchestra.pb import PARSE_ERRORS
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger, Source
 from orchestra.store.mvcc.machine import KvStateMachine
@@ -55,6 +55,8 @@ class Version(NamedTuple):
     origins: str = ""
     # As in `Source`.
     accepted: int = 0
+    # Set if the backup has the volume under another claim, with which this one has shared it.
+    saved_under: SavedVolume | None = None
 
     @property
     def is_good(self) -> bool:
@@ -129,6 +131,29 @@ def histories(ledgers: Iterable[Ledger], now: int, born: int = 0) -> dict[Source
                     (ledger.series, each) for each in _tenures(source)
                 )
     return {name: _joined(parts, now, born) for name, parts in found.items()}
+
+
+def with_shared_versions(
+    known: Mapping[SourceName, History], claims: Iterable[SavedVolume], until: int = 0
+) -> dict[SourceName, History]:
+    """Gives each claim the versions that its volume has under other claims, up to a time if there is one."""
+    by_volume: dict[str, list[Version]] = defaultdict(list)
+    for version in (each for history in known.values() for each in history.versions):
+        if version.snapshot and not version.saved_under and (not until or version.backup.taken <= until):
+            by_volume[version.saved.volume].append(version)
+    found = dict(known)
+    for claim in claims:
+        own = known.get(name_of(claim), History(claim.claim, describe(claim), ()))
+        backups = {each.backup for each in own.versions}
+        shared = [
+            each._replace(saved=claim, saved_under=each.saved)
+            for each in by_volume[claim.volume]
+            if each.backup not in backups
+        ]
+        if shared:
+            versions = sorted([*own.versions, *shared], key=lambda each: each.backup)
+            found[name_of(claim)] = own._replace(versions=versions)
+    return found
 
 
 def _tenures(source: Source) -> Iterator[Source]:

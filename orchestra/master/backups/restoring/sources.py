@@ -66,9 +66,11 @@ class SavedSources:
         taken = (each for each in self._from_others if name_of(each) == (namespace, claim))
         return next(taken, SavedVolume(namespace, claim, volume))
 
-    def take_from(self, backup: LocalBackup, saved: SavedVolume) -> None:
+    def take_from(
+        self, backup: LocalBackup, saved: SavedVolume, saved_under: SavedVolume | None = None
+    ) -> None:
         """Takes a source from another backup, in place of what this one has under its name."""
-        data = volumes_of(backup.file).get(saved)
+        data = volumes_of(backup.file).get(saved_under or saved)
         if data is None:
             raise OrchestraError(f"{backup.address} lacks {describe(saved)}")
         for each in [each for each in self.all if name_of(each) == name_of(saved)]:

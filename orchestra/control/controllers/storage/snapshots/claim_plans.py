@@ -80,6 +80,8 @@ def _why_unusable(claim: storage.PersistentVolumeClaim, observed: CopyObserved) 
         return "does not exist"
     elif source is None:
         return "is not bound"
+    elif volumes.link_source(source):
+        return "shares the volume of another claim: name that one"
     elif not volumes.node_of(source):
         return f"has a volume that was not made by {DRIVER}"
     if is_deleted(source) or volumes.is_marked_for_erasure(source):

@@ -123,6 +123,8 @@ def _plan_content(snapshot: Snapshot, observed: SnapshotObserved) -> Step:
     claim = f'persistentvolumeclaim "{snapshot.claim}"'
     if observed.volume is None:
         return _fail(snapshot, observed, _why_no_volume(snapshot, observed))
+    if volumes.link_source(observed.volume):
+        return _fail(snapshot, observed, f"{claim} shares the volume of another claim: name that one")
     if not volumes.is_provisioned(observed.volume):
         return _fail(snapshot, observed, f"the volume of {claim} was not made by {DRIVER}")
     if not snapshot.class_name:

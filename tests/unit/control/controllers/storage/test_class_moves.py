@@ -8,11 +8,13 @@ from orchestra.base.errors import ApiError
 from orchestra.control.agents.reports.volume_recovery import adopt_node_record
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
+from orchestra.objects.volumes import links
 from orchestra.objects.volumes.copies import RECLASS, SNAPSHOT, Task, read_copies, write_copies
 from orchestra.pb.agent_v1_pb2 import VolumeReport
 from tests.conformance.claims import storage_class
 from tests.conformance.place import message
 from tests.unit.control.controllers.storage.test_volume_copies import LONG, Site, site
+from tests.unit.store.samples import sample
 
 __all__ = ["site"]
 
@@ -90,6 +92,21 @@ async def test_an_unsuitable_class_is_refused(site, name: str, why: str) -> None
     await ask(site, RECLASS, name)
     assert why in read_copies(await site.volume("a")).ended.message
     await check_everything_is_in(site, "volumes")
+
+
+async def test_the_annotation_alone_gives_a_claim_no_other_volume(site) -> None:
+    await start(site)
+    claim = sample(PERSISTENT_VOLUME_CLAIM, "linked")
+    claim.spec.volumeName = f"{links.LINK_PREFIX}1"
+    await site.objects.create(claim)
+    other = await site.volume("a")
+
+    def change(claim) -> None:
+        claim.spec.volumeName = claim.metadata.annotations[links.INHERITED] = other.metadata.name
+        claim.spec.storageClassName = other.spec.storageClassName
+
+    with pytest.raises(ApiError, match="keeps its volume"):
+        await site.objects.mutate(PERSISTENT_VOLUME_CLAIM, "default", "linked", change)
 
 
 async def test_the_annotation_alone_changes_no_class(site) -> None:

@@ -1,8 +1,5 @@
 """Claims that share a volume follow it, and one of them inherits it."""
 
-import pytest
-
-from orchestra.base.errors import Forbidden
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.volumes import links
@@ -42,16 +39,6 @@ async def test_the_volume_passes_from_claim_to_claim_and_is_erased_with_the_last
         assert not volumes.is_marked_for_erasure(volume)
     await world.objects.delete(*owner)
     await world.until(PERSISTENT_VOLUME, "", source, volumes.is_marked_for_erasure)
-
-
-async def test_a_claim_cannot_take_a_volume_that_does_not_name_it(world: World) -> None:
-    source = await provided_claim(world)
-    await share(world, source, "first")
-    claim = await world.objects.get(PERSISTENT_VOLUME_CLAIM, "default", "first")
-    claim.metadata.annotations[links.INHERITED] = claim.spec.volumeName = source
-    claim.spec.storageClassName = "local"
-    with pytest.raises(Forbidden, match="keeps its volume"):
-        await world.objects.update(claim)
 
 
 async def test_a_link_follows_the_hold_and_the_node_of_its_source(world: World) -> None:
