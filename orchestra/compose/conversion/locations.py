@@ -6,7 +6,7 @@ services must still find their data. So each decision is stored in a ConfigMap, 
 
 import json
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Final
 
 from orchestra.compose.conversion.context import Context
@@ -20,7 +20,7 @@ from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ORIGINS_KEY
 from orchestra.pb import core
 
 # Earlier releases take an unknown field in LOCATIONS_KEY for damage, so these are in ORIGINS_KEY.
-_ORIGIN_FIELDS: Final = ("program", "folders", "backup", "is_read_only")
+_ORIGIN_FIELDS: Final = ("program", "folders", "backup", "is_read_only", "is_former")
 _BACKUP_KEYS: Final = (backups.BACKUP, backups.PATHS, backups.SKIP_PATHS, backups.EXCLUDE)
 
 
@@ -47,6 +47,8 @@ class DataLocation:
     # These two are for backups after `down`, and are described in `ProjectPath`.
     backup: Mapping[str, str] | None = None
     is_read_only: bool = False
+    # Whether the service was last deployed without this source.
+    is_former: bool = False
 
     @property
     def use(self) -> Use:
@@ -83,7 +85,12 @@ class Locations:
         ]
         self.pins: list[Pin] = []
         # By service and source. Stored entries stay, since a service may come back, or be renamed.
-        self._current = {(each.service, each.source): each for each in self.stored}
+        self._current = {
+            (each.service, each.source): replace(
+                each, is_former=each.is_former or each.service in context.services
+            )
+            for each in self.stored
+        }
 
     def _load(self) -> list[DataLocation]:
         config_map = self._context.existing(kinds.CONFIG_MAP, self._name)
@@ -101,6 +108,7 @@ class Locations:
                 if origin is not None:
                     entry.program = origin["program"]
                     entry.folders = tuple(ProjectFolder(*each) for each in origin["folders"])
+                    entry.is_former = origin.get("is_former") is True
                     if entry.service in self._context.project.disabled_services:
                         entry.backup = origin.get("backup")
                         entry.is_read_only = origin.get("is_read_only", False)
@@ -145,6 +153,7 @@ class Locations:
         return list(dict.fromkeys(folder for each in self.beside(location) for folder in each.folders))
 
     def record(self, location: DataLocation) -> None:
+        location.is_former = False
         self._current[location.service, location.source] = location
 
     def pin(self, group: Group, location: DataLocation, path: KeyPath) -> None:
@@ -165,7 +174,7 @@ class Locations:
         origins = [
             {key: getattr(each, key) for key in ("service", "source", *_ORIGIN_FIELDS)}
             for each in placed
-            if each.folders or each.backup is not None
+            if each.folders or each.backup is not None or each.is_former
         ]
         if entries:
             config_map = core.ConfigMap(metadata=self._context.metadata(self._name))

@@ -73,18 +73,7 @@ class _Places:
         context = self._context
         deployed = context.deployed_container(service)
         if deployed is None:
-            # After `down`, only bind mounts are known. One that the service has had before was accepted then.
-            stored = [it for it in self._locations.stored if (it.service, it.target) == (service, target)]
-            is_known = new.persistentVolumeClaim.claimName in self._stored_claims() or any(
-                each.path and each.path == new.hostPath.path for each in stored
-            )
-            for each in () if is_known else stored:
-                if each.claim_folder:
-                    yield from self._claim_data(
-                        self._claims.stored[f"folder:{each.claim_folder}"].metadata.name
-                    )
-                elif record := recorded_data(context, each.path, target):
-                    yield f"{record.path} on the node {record.node}"
+            yield from self._data_before_down(service, target, new)
             return
         old = context.deployed_volume(service, target)
         if old is None or any(it.readOnly for it in deployed[0].volumeMounts if it.mountPath == target):
@@ -99,8 +88,19 @@ class _Places:
             if self._is_here(self._locations.stored, service, path) and self._has_files(path):
                 yield path
 
-    def _stored_claims(self) -> set[str]:
-        return {each.metadata.name for each in self._claims.stored.values()}
+    def _data_before_down(self, service: str, target: str, new: core.VolumeSource) -> Iterator[str]:
+        """Only bind mounts leave a record of their service and path."""
+        for each in self._locations.stored:
+            if (each.service, each.target) != (service, target) or each.is_former:
+                continue
+            if each.claim_folder:
+                name = self._claims.stored[f"folder:{each.claim_folder}"].metadata.name
+                if name != new.persistentVolumeClaim.claimName:
+                    yield from self._claim_data(name)
+            elif each.path != new.hostPath.path and (
+                record := recorded_data(self._context, each.path, target)
+            ):
+                yield f"{record.path} on the node {record.node}"
 
     def _claim_data(self, name: str) -> Iterator[str]:
         claim = self._context.existing(kinds.PERSISTENT_VOLUME_CLAIM, name)

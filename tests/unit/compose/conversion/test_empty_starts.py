@@ -70,3 +70,5 @@ def test_a_bind_mount_keeps_its_protection_after_down():
     typo = WIKI.replace("./data", "./dta")
     assert "shop/data on the node n1" in run(typo, after=kept, may_fail=True, **NODE).notes("error")
     assert not run(WIKI, after=kept, **NODE).conversion.leaves_data
+    kept_after_choice = with_recorded_data(run(typo, after=kept, starts_empty=True, **NODE))
+    assert not run(typo, after=kept_after_choice, **NODE).conversion.leaves_data
