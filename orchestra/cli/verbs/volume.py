@@ -21,7 +21,7 @@ from orchestra.objects.findings.deleted_claims import is_doomed, undelete_comman
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.objects.printers.ages import time_since_ns
 from orchestra.objects.printers.storage import storage_size_text
-from orchestra.objects.volumes import mirrors, snapshots
+from orchestra.objects.volumes import links, mirrors, snapshots
 from orchestra.objects.volumes.copies import (
     CONVERT,
     MOVE,
@@ -208,6 +208,8 @@ def _volume_row(volume: storage.PersistentVolume, claim: storage.PersistentVolum
     # that is not possible, and says why.
     if reason := volume.metadata.annotations.get(NO_FAILOVER):
         status += f", no failover: {reason}"
+    if sharers := links.sharing_claims(volume):
+        status += f", shared by {spec.claimRef.namespace}/{spec.claimRef.name} with {','.join(sharers)}"
     if copies.chores:
         status += f", to clear up on {','.join(sorted({chore.node for chore in copies.chores}))}"
     if source := snapshots.source_of(volume):
@@ -251,11 +253,12 @@ async def _list(session: Session) -> int:
             for it in (await session.client.list(PERSISTENT_VOLUME_CLAIM, namespace)).items
         }
         # Only the volumes that Orchestra has provisioned have a node.
-        rows = sorted(
-            _volume_row(volume, claims.get(volume.spec.claimRef.uid))
-            for volume in found.items
-            if volumes.node_of(volume)
-        )
+        provisioned = [each for each in found.items if volumes.node_of(each)]
+        rows = []
+        for volume in provisioned:
+            own = _volume_row(volume, claims.get(volume.spec.claimRef.uid))
+            rows += [own, *([*each.split("/"), *own[2:]] for each in links.sharing_claims(volume))]
+        rows.sort()
         empty_message = "No volumes found."
         if not session.options.all_namespaces:
             columns = columns[1:]

@@ -259,6 +259,7 @@ async def test_a_volume_is_restored_under_each_project_that_uses_it(site, tmp_pa
     await shell(old, "db", "echo first >/data/rows")
     await enable(old, tmp_path)
     await new.type("compose up -d")
+    assert "shared by pad/pad-data" in (await new.type("volume ls -n pad3")).out
     assert "pad_data" in (await new.type("backup list pad3")).out
     assert await restore() == "first\n"
     await old.type("compose up -d")

@@ -63,10 +63,9 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
     volume = catalog.volume_of(pod.metadata.namespace, name)
     if volume is None:
         raise VolumeFailure(f"{title} is not bound")
-    if why := catalog.why_unusable(volume):
-        raise VolumeFailure(why)
     # A link gets the hold of its source only a moment later.
-    if (source := catalog.volumes.get(volumes.link_source(volume))) and (why := catalog.why_unusable(source)):
+    source = catalog.volumes.get(volumes.link_source(volume), volume)
+    if why := catalog.why_unusable(volume) or catalog.why_unusable(source):
         raise VolumeFailure(why)
     if catalog.unlisted_users(volume.metadata.name) - {pod.metadata.uid}:
         raise NotKnownYet(f"a pod that is gone from the API is still stopping, and has {title} open")

@@ -33,7 +33,8 @@ def check_empty_starts(
                 if new is None or mount.readOnly:
                     continue
                 old = next(places.former_data(member.name, mount.mountPath, new), "")
-                if old and (empty := places.name_if_empty(member.name, new)):
+                empty = places.name_if_empty(member.name, new) if old else ""
+                if empty:
                     context.leaves_data = True
                     report = context.warn if context.target.starts_empty else context.error
                     report(
@@ -97,10 +98,10 @@ class _Places:
                 name = self._claims.stored[f"folder:{each.claim_folder}"].metadata.name
                 if name != new.persistentVolumeClaim.claimName:
                     yield from self._claim_data(name)
-            elif each.path != new.hostPath.path and (
-                record := recorded_data(self._context, each.path, target)
-            ):
-                yield f"{record.path} on the node {record.node}"
+            elif each.path != new.hostPath.path:
+                record = recorded_data(self._context, each.path, target)
+                if record is not None:
+                    yield f"{record.path} on the node {record.node}"
 
     def _claim_data(self, name: str) -> Iterator[str]:
         claim = self._context.existing(kinds.PERSISTENT_VOLUME_CLAIM, name)

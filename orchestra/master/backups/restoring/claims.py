@@ -64,9 +64,8 @@ async def create_claim(restore: Restore, stored: StoredObjects, claim: storage.P
     """
     claim.metadata.annotations[volumes.RESTORING] = volumes.AWAITS_DATA
     old_volume = stored.get(PERSISTENT_VOLUME, "", claim.spec.volumeName) if claim.spec.volumeName else None
-    if old_volume is not None and (
-        source := stored.get(PERSISTENT_VOLUME, "", volumes.link_source(old_volume))
-    ):
+    source = stored.get(PERSISTENT_VOLUME, "", volumes.link_source(old_volume)) if old_volume else None
+    if source is not None:
         claim.spec.storageClassName = source.spec.storageClassName
         claim.metadata.annotations[links.INHERITED] = source.metadata.name
         restore.reporter.warn(
