@@ -988,7 +988,7 @@ sections:
       suffix: HASH
       where: annotation of a Namespace
       by: "`orchestra compose`"
-      means: The same folder, with its mount point. A restore writes there only if both annotations agree.
+      means: A project's folder and its mount point. A restore writes files there only if `compose-files-origin` agrees.
       see: how-to/restoring.md#compose-files
     orchestra.dev/compose-data:
       where: label of a PersistentVolumeClaim or ConfigMap
