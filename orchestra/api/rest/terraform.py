@@ -33,6 +33,7 @@ _ANNOTATION_NAMES: Final = {
     "PersistentVolume": (
         "claim-deleted",
         "copies",
+        "access",
         "copy-nodes",
         "copy-problem",
         "copy-source",
