@@ -25,6 +25,7 @@ from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import DataArchiveDamaged
 
 _LACKS_MAX: Final = 5
+_DISKS_MAX: Final = 16
 SHORT_ID_CHARS: Final = 8
 
 
@@ -203,6 +204,7 @@ def _insert(ledger: Ledger, backup: StoredBackup, volumes: Mapping[SavedVolume, 
                 snapshot=_short_id(data),
                 flaw=flaw,
                 is_unclaimed=source.is_unclaimed,
+                disks=map(entries.shortened, data.folder.inner_mounts[:_DISKS_MAX] if data.folder else ()),
             )
             entries.add_copy(source, copy)
 

@@ -166,6 +166,12 @@ def add_copy(source: Source, copy: Copy) -> None:
         _evaluate(source, each)
 
 
+def absent_disk(before: Copy, copy: Copy) -> str:
+    """Returns where in a folder a disk was mounted for one copy, but not for a later one, or ""."""
+    # Another machine has other disks.
+    return min(set(before.disks) - set(copy.disks), default="") if copy.volume == before.volume else ""
+
+
 def _evaluate(source: Source, copy: Copy) -> None:
     """Decides by the copies before this one whether the data was emptied or replaced."""
     earlier = [each for each in source.copies if each.taken < copy.taken]
@@ -174,7 +180,7 @@ def _evaluate(source: Source, copy: Copy) -> None:
         is_new_volume = copy.volume != before.volume
         share = _EMPTIED_SHARE_OF_NEW_VOLUME if is_new_volume else _EMPTIED_SHARE
         metadata = _METADATA_BYTES if copy.snapshot and not before.snapshot else 0
-        copy.is_emptied = copy.size < (before.size - metadata) * share
+        copy.is_emptied = copy.size < (before.size - metadata) * share or bool(absent_disk(before, copy))
         is_other_data = is_new_volume or earlier[-1].is_emptied or copy.size < before.size * _REPLACED_SHARE
         if is_other_data and not copy.is_emptied:
             for each in (*best, *last_saved(source)):

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
-from orchestra.master.backups.ledger.entries import best_copies, is_emptied, last_good, name_of
+from orchestra.master.backups.ledger.entries import absent_disk, best_copies, is_emptied, last_good, name_of
 from orchestra.master.backups.ledger.mounts import looks_mistyped, looks_unmounted
 from orchestra.master.backups.plan import Backup
 from orchestra.objects.findings import missing_data
@@ -84,6 +84,8 @@ def shrinkage(source: Source) -> str:
     before = best_copies(source.copies)
     if not before or not source.copies[-1].size:
         return "came back empty"
+    if disk := absent_disk(before[-1], source.copies[-1]):
+        return f"lacks the disk that was mounted at {disk}"
     percent = 100 * source.copies[-1].size // max(before[-1].size, 1)
     return f"came back with {percent}% of its size" if percent else "came back nearly empty"
 

@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.base.system.mount_tables import mount_point_of, parse_mounts
 from orchestra.master.backups.ledger import entries, listing, mounts, retention, turns
-from orchestra.master.backups.ledger.problems import find_problems
+from orchestra.master.backups.ledger.problems import find_problems, shrinkage
 from orchestra.master.backups.parts.custody import due_for_check
 from orchestra.master.backups.plan import Backup
 from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
@@ -228,6 +228,21 @@ def test_a_change_to_restic_does_not_make_an_unused_volume_emptied(full_size, is
     source = Source(copies=[Copy(taken=1, size=full_size)])
     entries.add_copy(source, Copy(taken=2, size=0, snapshot="1234abcd"))
     assert entries.is_emptied(source) == is_emptied
+
+
+def test_a_folder_without_its_inner_disk_is_no_good_backup_until_that_is_accepted():
+    ledger = Ledger(series="a" * 12)
+    saved = SavedVolume("media", "folder_files", "")
+
+    def back_up(day, *disks):
+        data = VolumeInBackup(100, "", folder=HostFolder(title="./files", inner_mounts=disks))
+        enter_backup(ledger, StoredBackup(taken=day * DAY, round=day * DAY), {saved: data})
+        return entries.last_good(ledger.sources[0]).taken // DAY
+
+    assert [back_up(1, "ext"), back_up(2), back_up(3), back_up(4, "ext"), back_up(5)] == [1, 1, 1, 4, 4]
+    assert shrinkage(ledger.sources[0]) == "lacks the disk that was mounted at ext"
+    entries.accept_emptied(ledger.sources[0], 5 * DAY)
+    assert back_up(6) == 6
 
 
 @pytest.mark.parametrize(
