@@ -25,6 +25,7 @@ from orchestra.master.backups.restic.scrubbing import CYCLE_SECONDS, SHARE_BYTES
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
+from orchestra.store.persistence.errors import DataArchiveDamaged
 
 _NOT_OWNER: Final = "another master has begun a backup, or the destination was replaced"
 
@@ -132,10 +133,16 @@ class Custody:
     async def _ids_in(self, backup: plan.Backup) -> tuple[set[str], set[str]]:
         """Returns the IDs of the store's parts and of the images' pieces."""
         file = self._job.file.with_name("earlier")
-        await fetch_outline(self.destination, StoredContent(backup.name, backup.size), file, with_store=False)
-        with closing(DataArchive(SystemDisk(), file)) as archive:
-            # An encrypted file always has items, unless its end is missing.
-            if encryption.is_encrypted(file) and not archive.items():
-                raise OrchestraError(f"no parts are deleted while {backup.name} is damaged")
-            parts = store_layout.part_list_in(archive)
-            return set(parts.ids if parts else ()), image_layout.ids_in(archive)
+        content = StoredContent(backup.name, backup.size)
+        damaged = OrchestraError(f"no parts are deleted while {backup.name} is damaged: delete that file")
+        try:
+            await fetch_outline(self.destination, content, file, with_store=False)
+            with closing(DataArchive(SystemDisk(), file)) as archive:
+                # An encrypted file always has items, unless its end is missing.
+                if encryption.is_encrypted(file) and not archive.items():
+                    raise damaged
+                parts = store_layout.part_list_in(archive)
+                return set(parts.ids if parts else ()), image_layout.ids_in(archive)
+        except DataArchiveDamaged as error:
+            # Its message names the scratch file.
+            raise damaged from error
