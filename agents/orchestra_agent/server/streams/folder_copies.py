@@ -31,7 +31,7 @@ from orchestra_agent.volumes.copier.live.measuring import measure
 from orchestra_agent.volumes.persistent_volumes import folder_places
 from orchestra_agent.volumes.persistent_volumes.folder_contents import directory_at, search_contents
 from orchestra_agent.volumes.persistent_volumes.host_folders import FolderRecords, Record, is_empty, mounts_of
-from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
+from orchestra_agent.volumes.persistent_volumes.unfinished_restores import has_unfinished, recorded
 
 _READING_VERBS: Final = (CopyCommand.LOOK, CopyCommand.EXPORT, CopyCommand.BACK_UP)
 # These are hidden from containers, but are the user's data.
@@ -244,8 +244,9 @@ class _Folder:
 
     def _check_room(self) -> None:
         """Refuses a restore before pods are stopped for it. Only the copier can count without the holes."""
-        if work_folder_of(Path(self._real)).exists():
-            # An interrupted restore has taken a part of the room already.
+        if has_unfinished(self._context.settings.data_dir):
+            # It has taken a part of the room already. That counts for other folders too, since `size` may be
+            # the sum for a disk.
             return
         disk = self._nearest_existing()
         free = DiskBudget(disk, disk_thresholds(disk, self._context.settings.eviction)).remaining()[0]

@@ -42,6 +42,11 @@ def _write(record: Path, work: Path) -> None:
     os.utime(record, follow_symlinks=False)
 
 
+def has_unfinished(data_dir: Path) -> bool:
+    """Whether any restore on this node has a work folder. It blocks."""
+    return any(map(os.path.isdir, (data_dir / RESTORES_FOLDER).glob("*")))
+
+
 def remove_abandoned(data_dir: Path, now: float) -> None:
     """Removes the work folders that have expired, or whose disk has no room left."""
     for record in (data_dir / RESTORES_FOLDER).iterdir():
