@@ -84,9 +84,11 @@ async def check_keeps_data(deployed: DeployedProject, objects: Sequence[ApiObjec
         for claim in (deleted[name] for name in deleted_claims.held_claims(pod) if name in deleted):
             # A user who may not read the volume cannot rule the erasure out.
             with contextlib.suppress(Forbidden):
-                if not deleted_claims.is_doomed(
-                    claim, await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
-                ):
+                try:
+                    volume = await client.get(PERSISTENT_VOLUME, "", claim.spec.volumeName)
+                except NotFound:
+                    continue
+                if not deleted_claims.is_doomed(claim, volume):
                     continue
             raise OrchestraError(str(deleted_claims.finding_of(claim, pod)))
 

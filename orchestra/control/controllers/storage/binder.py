@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.errors import NotFound
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -265,8 +266,12 @@ def _may_mount_volumes(pod: core.Pod) -> bool:
 def _was_disrupted_since_deletion(claim: storage.PersistentVolumeClaim, pod: core.Pod) -> bool:
     # The claim of an ephemeral volume is meant to end with its pod.
     names = (each.volumeSource.persistentVolumeClaim.claimName for each in pod.spec.volumes)
-    deleted_ns = ns_of(claim.metadata.deletionTimestamp)
-    return 0 < deleted_ns <= disrupted_since_ns(pod) and claim.metadata.name in names
+    disrupted_ns = disrupted_since_ns(pod)
+    # A pod that was being deleted already, as with its namespace, was meant to stop.
+    stop_seconds = pod.metadata.deletionTimestamp.seconds - pod.metadata.deletionGracePeriodSeconds
+    if 0 < stop_seconds < disrupted_ns // NS_PER_SECOND:
+        return False
+    return 0 < ns_of(claim.metadata.deletionTimestamp) <= disrupted_ns and claim.metadata.name in names
 
 
 def _stage(pod: core.Pod) -> tuple[str, bool, int]:

@@ -107,9 +107,15 @@ def _is_given_away(claim: Claim, volume: Volume | None) -> bool:
 def _plan_deletion(claim: Claim, observed: ClaimObserved) -> BinderStep:
     if volumes.CLAIM_PROTECTION not in claim.metadata.finalizers:
         return BinderStep()
+    named = observed.named_volume
     if claim.metadata.annotations.get(deleted_claims.UNDELETE) == claim.metadata.uid:
-        return _keep_volume(claim, observed)
-    if observed.is_disrupted and deleted_claims.is_doomed(claim, observed.named_volume):
+        if named is None or not named.metadata.HasField("deletionTimestamp"):
+            return _keep_volume(claim, observed)
+        if observed.users:
+            # Without its claim, a deleted volume would be erased while the pods still run.
+            why = f"the volume {named.metadata.name} is deleted too: copy the data out while its pod runs"
+            return BinderStep(event=("Warning", "UndeleteFailed", why))
+    elif observed.is_disrupted and deleted_claims.is_doomed(claim, named):
         return BinderStep("update", with_annotation(claim, deleted_claims.UNDELETE, claim.metadata.uid))
     if observed.users:
         return BinderStep(

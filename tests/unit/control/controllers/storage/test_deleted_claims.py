@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import TooManyRequests
+from orchestra.control.controllers.framework.writes import record_disruption
 from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
 from orchestra.control.insight.permissions import CallerPermissions
 from orchestra.control.insight.why.chain import CauseChain
@@ -12,8 +13,8 @@ from orchestra.objects import volumes
 from orchestra.objects.findings.deleted_claims import UNDELETE
 from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
-from orchestra.objects.volumes.copies import read_copies
-from orchestra.pb import core
+from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
+from orchestra.pb import core, meta, storage
 from orchestra.store.objects.verbs.evicting import EvictionCause
 from orchestra.store.volume_caches import VolumeCaches
 from tests.unit.control.controllers.cluster import World
@@ -86,6 +87,44 @@ async def test_deleting_the_pod_erases_it_and_leaves_the_backup(world: World) ->
     volume = await world.until(PERSISTENT_VOLUME, "", name, volumes.is_marked_for_erasure)
     advice = absent_claim_advice("default", "data", [volume], [GoodBackup("data", 86400)])
     assert "of 1970-01-02 00:00 UTC, with `orchestra backup restore volume/data -n default`" in advice
+
+
+async def test_a_disruption_after_the_pods_deletion_keeps_nothing(world: World) -> None:
+    name = await held_claim(world)
+    world.dead.add("n1")
+    await world.objects.delete(*DB)
+    await asyncio.sleep(5)
+    await record_disruption(world.objects, await world.objects.get(*DB), "DeletionByPodGC", "")
+    await world.objects.delete(*DB, meta.DeleteOptions(gracePeriodSeconds=0))
+    await world.gone(*CLAIM)
+    await world.until(PERSISTENT_VOLUME, "", name, volumes.is_marked_for_erasure)
+
+
+async def test_undeleting_does_not_erase_a_deleted_volume_under_its_pod(world: World) -> None:
+    name = await held_claim(world)
+    await world.objects.delete(PERSISTENT_VOLUME, "", name)
+    await world.objects.mutate(*CLAIM, lambda it: it.metadata.annotations.update({UNDELETE: it.metadata.uid}))
+    await world.settle()
+    volume = await world.objects.get(PERSISTENT_VOLUME, "", name)
+    assert not volumes.is_marked_for_erasure(volume)
+    assert volumes.are_bound(await world.objects.get(*CLAIM), volume)
+
+
+async def test_a_conversion_that_the_deletion_ends_leaves_no_mirror(site: Site) -> None:
+    def convert(volume: storage.PersistentVolume) -> None:
+        volume.spec.persistentVolumeReclaimPolicy = "Delete"
+        write_copies(volume, Copies(Task("asked", CONVERT)))
+
+    await running(site, a="once")
+    claim = PERSISTENT_VOLUME_CLAIM, "default", "a"
+    await site.objects.mutate(*claim, lambda it: it.metadata.finalizers.append("test/held"))
+    await site.objects.mutate(PERSISTENT_VOLUME, "", "a", convert)
+    await asyncio.sleep(30)
+    assert volumes.is_mirrored(await site.volume("a"))
+    await site.objects.delete(*claim)
+    await asyncio.sleep(30)
+    assert REMEDY in read_copies(await site.volume("a")).ended.message
+    assert not volumes.is_mirrored(await site.volume("a"))
 
 
 @pytest.mark.parametrize("deleted", "ab")

@@ -49,7 +49,8 @@ def plan(observed: VolumeObserved, copies: Copies, task: Task) -> CopyStep:
         return _admit(observed, copies, task)
     if task.stage == record.INSTALLING:
         return _finish(observed, copies, task)
-    step = _copy(observed, copies, task)
+    why = observed.why_pods_must_stay(observed.pods)
+    step = tasks.give_up(observed, why) if why else _copy(observed, copies, task)
     has_failed = isinstance(step, Write) and step.copies.task is None
     if isinstance(step, Write) and has_failed and volumes.is_mirrored(observed.volume):
         for node in (observed.node, *read_mirror(observed.volume).other_nodes()):

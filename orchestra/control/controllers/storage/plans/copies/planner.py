@@ -32,7 +32,8 @@ def _plan_task(observed: VolumeObserved) -> CopyStep:
             return tasks.give_up(observed, links.why_fixed(observed.volume))
         # A claim may also be deleted during the copy. In the stage INSTALLING, the pods have stopped already.
         why = observed.why_pods_must_stay(observed.pods)
-        if why and task.stage != INSTALLING:
+        # A conversion that has begun gives up by itself, because it must drop its mirror too.
+        if why and task.stage != INSTALLING and (task.verb != CONVERT or task.stage == ASKED):
             return tasks.give_up(observed, why)
     if task is not None and task.verb in (MOVE, RECLASS) and task.name:
         from orchestra.control.controllers.storage.plans.copies import class_moves
