@@ -27,7 +27,7 @@ from orchestra.objects.copying import copy_field
 from orchestra.objects.findings.deleted_claims import undelete_command
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.quantity import quantity_of_bytes
-from orchestra.objects.volumes.links import INHERITED, LINK_PREFIX
+from orchestra.objects.volumes import INHERITED, LINK_PREFIX
 from orchestra.objects.volumes.project_files import FILES_LABEL
 from orchestra.objects.workloads.replica_claims import IDENTITY, LEFT_BY_DOWN
 from orchestra.pb import storage

@@ -18,12 +18,13 @@ from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.objects.volumes import (
     CLASS_ANNOTATION,
+    INHERITED,
+    LINK_PREFIX,
     MOVED_TO_CLASS,
     claim_names,
     storage_bytes,
     storage_class_name_of,
 )
-from orchestra.objects.volumes.links import INHERITED, LINK_PREFIX
 from orchestra.pb import core, storage
 
 DOCS = {

@@ -71,6 +71,10 @@ RESTORING: Final = "orchestra.dev/restoring"
 AWAITS_DATA: Final = "data"
 # Beside that value: the data is to come from Docker or a folder, so the claim may be replaced for a new copy.
 FIRST_COPY: Final = "orchestra.dev/compose-first-copy"
+# On a claim: the name of the volume that it has taken over from a deleted claim (see `links`).
+INHERITED: Final = "orchestra.dev/inherited"
+# The names of links begin with this.
+LINK_PREFIX: Final = "compose-link-"
 # The label of a *mount pod*, whose container never starts. It mounts storage for a backup or a restore.
 MOUNT_POD: Final = "orchestra.dev/backup-mount"
 

@@ -15,10 +15,6 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.pb import storage
 
-# The names of the links begin with it.
-LINK_PREFIX: Final = "compose-link-"
-# On a claim: the name of the volume that it has inherited.
-INHERITED: Final = "orchestra.dev/inherited"
 # On a source: the claims of its links, as NAMESPACE/NAME, sorted and separated by commas.
 SHARED_WITH: Final = "orchestra.dev/shared-with"
 

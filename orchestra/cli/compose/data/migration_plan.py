@@ -15,7 +15,7 @@ from orchestra.compose.conversion.plans import used_objects
 from orchestra.compose.project import Project
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import selects_node
-from orchestra.objects.volumes.links import LINK_PREFIX
+from orchestra.objects.volumes import LINK_PREFIX
 from orchestra.objects.workloads.replica_claims import IDENTITY
 from orchestra.pb import storage
 

@@ -126,7 +126,7 @@ class SharedVolume:
             each.metadata.name for each in unused if volumes.link_source(each) == volumes.link_source(link)
         ]
         link.metadata.name = min(
-            left, default=links.LINK_PREFIX + digest(f"{context.target.salt} {name}", 20)
+            left, default=volumes.LINK_PREFIX + digest(f"{context.target.salt} {name}", 20)
         )
         link.metadata.labels[NAMESPACE_LABEL] = context.namespace
         link.spec.claimRef.namespace = context.namespace

@@ -67,7 +67,7 @@ async def create_claim(restore: Restore, stored: StoredObjects, claim: storage.P
     source = stored.get(PERSISTENT_VOLUME, "", volumes.link_source(old_volume)) if old_volume else None
     if source is not None:
         claim.spec.storageClassName = source.spec.storageClassName
-        claim.metadata.annotations[links.INHERITED] = source.metadata.name
+        claim.metadata.annotations[volumes.INHERITED] = source.metadata.name
         restore.reporter.warn(
             f"Warning: claim {claim.metadata.namespace}/{claim.metadata.name} gets a volume of its own. It "
             f"had shared that of {source.spec.claimRef.namespace}/{source.spec.claimRef.name}"

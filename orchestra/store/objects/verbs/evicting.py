@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, cast
 from orchestra.base.clock import Clock
 from orchestra.base.errors import TooManyRequests, Violation
 from orchestra.objects.copying import copy_of
-from orchestra.objects.findings.deleted_claims import why_pods_must_stay
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.registry import Registry
 from orchestra.objects.kinds.resources import Resource
@@ -81,6 +80,8 @@ class Evictor:
 
         Raises: TooManyRequests if a budget forbids the eviction, or if it would erase a claim; BadRequest.
         """
+        from orchestra.objects.findings.deleted_claims import why_pods_must_stay
+
         # What cannot wait, such as a preemption, goes ahead, and the binder keeps the claim's data.
         why = "" if cause.is_delete else await why_pods_must_stay([pod], self._read)
         if why:

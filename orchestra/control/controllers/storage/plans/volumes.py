@@ -70,7 +70,7 @@ def plan_inheritance(
     if claim is not None:
         if all(each.metadata.uid != claim.metadata.uid for each in sharers):
             return None
-        bound = with_annotation(claim, links.INHERITED, source.metadata.name)
+        bound = with_annotation(claim, volumes.INHERITED, source.metadata.name)
         bound.spec.volumeName = source.metadata.name
         bound.spec.storageClassName = source.spec.storageClassName
         message = f"the volume's own claim was deleted, so it now belongs to {claim_key(claim)}"

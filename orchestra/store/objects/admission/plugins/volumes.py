@@ -16,11 +16,11 @@ from orchestra.objects.kinds import (
 from orchestra.objects.volumes import (
     ATTRIBUTES_PROTECTION,
     CLAIM_PROTECTION,
+    LINK_PREFIX,
     VOLUME_PROTECTION,
     storage_bytes,
     storage_class_name_of,
 )
-from orchestra.objects.volumes.links import LINK_PREFIX
 from orchestra.objects.volumes.matching import default_class, lacks_class
 from orchestra.store.objects.admission.contract import UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupPlugin

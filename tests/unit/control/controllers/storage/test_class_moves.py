@@ -8,7 +8,6 @@ from orchestra.base.errors import ApiError
 from orchestra.control.agents.reports.volume_recovery import adopt_node_record
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
-from orchestra.objects.volumes import links
 from orchestra.objects.volumes.copies import RECLASS, SNAPSHOT, Task, read_copies, write_copies
 from orchestra.pb.agent_v1_pb2 import VolumeReport
 from tests.conformance.claims import storage_class
@@ -97,12 +96,12 @@ async def test_an_unsuitable_class_is_refused(site, name: str, why: str) -> None
 async def test_the_annotation_alone_gives_a_claim_no_other_volume(site) -> None:
     await start(site)
     claim = sample(PERSISTENT_VOLUME_CLAIM, "linked")
-    claim.spec.volumeName = f"{links.LINK_PREFIX}1"
+    claim.spec.volumeName = f"{volumes.LINK_PREFIX}1"
     await site.objects.create(claim)
     other = await site.volume("a")
 
     def change(claim) -> None:
-        claim.spec.volumeName = claim.metadata.annotations[links.INHERITED] = other.metadata.name
+        claim.spec.volumeName = claim.metadata.annotations[volumes.INHERITED] = other.metadata.name
         claim.spec.storageClassName = other.spec.storageClassName
 
     with pytest.raises(ApiError, match="keeps its volume"):

@@ -11,7 +11,7 @@ from tests.unit.store.samples import sample
 async def share(world: World, source: str, name: str) -> str:
     """Binds a new claim to a link, and returns the link's name."""
     link = links.new_link(await world.objects.get(PERSISTENT_VOLUME, "", source))
-    link.metadata.name = links.LINK_PREFIX + name
+    link.metadata.name = volumes.LINK_PREFIX + name
     link.spec.claimRef.namespace = "default"
     link.spec.claimRef.name = name
     await world.objects.create(link)
