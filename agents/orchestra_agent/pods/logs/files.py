@@ -8,6 +8,7 @@ records, all but the last of which are tagged P, for partial.
 """
 
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -31,9 +32,9 @@ def runs_of(directory: Path) -> list[int]:
         names = [entry.name for entry in directory.iterdir()]
     except FileNotFoundError:
         return []
-    return sorted(
-        int(name.removesuffix(".log")) for name in names if name.endswith(".log") and name[:-4].isdigit()
-    )
+    # During a rotation, the newest file is N.log.1 for a moment.
+    matches = (re.fullmatch(r"([0-9]+)\.log(\.1)?", name) for name in names)
+    return sorted({int(each[1]) for each in matches if each})
 
 
 def open_files(path: Path, newer_than: os.stat_result | None = None) -> list[int]:

@@ -108,6 +108,9 @@ def test_runs_are_found_by_their_files(tmp_path: Path) -> None:
     for name in ("1.log", "2.log", "10.log", "2.log.1", "x.log"):
         (tmp_path / name).touch()
     assert runs_of(tmp_path) == [1, 2, 10]
+    # The spawner is rotating this run's log.
+    (tmp_path / "10.log").rename(tmp_path / "10.log.1")
+    assert runs_of(tmp_path) == [1, 2, 10]
 
 
 async def test_a_position_in_a_truncated_file_starts_at_its_beginning(tmp_path: Path) -> None:
