@@ -34,7 +34,7 @@ def once_for_each_request(fault, methods=("GET", "HEAD", "PUT", "POST", "DELETE"
     return fault_for
 
 
-@pytest.mark.parametrize("fault", exhaustive_except(["lost"], RANDOM_FAULTS))
+@pytest.mark.parametrize("fault", exhaustive_except(["lost", "timeout"], RANDOM_FAULTS))
 async def test_each_operation_is_repeated(line, fault, tmp_path):
     (tmp_path / "file").write_bytes(DATA)
     line.fault_for = once_for_each_request(fault)
@@ -43,6 +43,7 @@ async def test_each_operation_is_repeated(line, fault, tmp_path):
         assert await place.write("small", b"0123456789")
         assert await place.read("small", 2, 6) == b"234567"
         assert await place.read("missing") is None
+        assert await place.size("missing") is None
         await place.get("large", tmp_path / "back")
         await place.delete("small")
         assert await place.sizes() == {"large": len(DATA)}

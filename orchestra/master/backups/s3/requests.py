@@ -109,7 +109,9 @@ class Answer:
         # of the S3 credentials.
         match = re.search(rb"<Code>(\w{1,80})</Code>", body)
         code = match[1].decode() if match else f"{self.status} {self._response.reason}"
-        if self.status in _PASSING_STATUSES or code in _PASSING_CODES:
+        # The answer to HEAD has no code. A lasting error would have failed the listing that comes first.
+        may_pass = self.status == HTTPStatus.BAD_REQUEST and self._response.method == "HEAD"
+        if self.status in _PASSING_STATUSES or code in _PASSING_CODES or may_pass:
             raise DestinationUnavailable(f"{self._failed}: {code}")
         remedy = f": {_REMEDIES[code]}" if code in _REMEDIES else ""
         raise OrchestraError(f"{self._failed}: {code}{remedy}")
