@@ -81,6 +81,7 @@ def reusable_volume(record: storage.PersistentVolume, node: str) -> storage.Pers
         volume.spec.claimRef.uid = SUPERSEDED
     volumes.set_node(volume, node)
     names = [volumes.PROVISIONED_BY, volumes.PROVIDED, volumes.QUOTA, volumes.UNLIMITED_SIZE, VERSION]
+    names.append(volumes.RESTORED_FROM)
     # COPIES lists the volume's snapshots with their nodes. It is valid only if all of them are on this node.
     if volumes.holders(record) == [node]:
         names.append(COPIES)

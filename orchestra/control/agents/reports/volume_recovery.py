@@ -111,6 +111,9 @@ def recreated_volume(
     # This call only validates the annotation COPIES.
     read_copies(volume)
     volume.metadata.annotations[volumes.PROVISIONED_BY] = volumes.PROVISIONER
+    # Backups would otherwise take it for a volume that began empty.
+    if origin := record.metadata.annotations.get(volumes.RESTORED_FROM):
+        volume.metadata.annotations[volumes.RESTORED_FROM] = origin
     if snapshots.is_snapshot_volume(volume):
         use = "A VolumeSnapshotContent with its name as the snapshotHandle gets it"
     else:

@@ -134,6 +134,8 @@ def test_a_volume_of_an_earlier_cluster_comes_back_but_binds_to_no_claim_unasked
     report.held.metadata.creationTimestamp.seconds = 999
     assert unconfirmed_volume("n1", report, 1000 * S).spec.claimRef.uid == UNCONFIRMED
     assert not unconfirmed_volume("n1", report, 999 * S)
+    report.held.metadata.annotations[volumes.RESTORED_FROM] = "former"
+    assert unconfirmed_volume("n1", report, 1000 * S).metadata.annotations[volumes.RESTORED_FROM] == "former"
 
 
 @pytest.mark.parametrize("stored_source", ["", "pvc-own"])
