@@ -18,7 +18,7 @@ class InnerMounts:
         self._folder = folder
         self._policy = policy_of([*excludes, *OWN_FILES])
         points = {Path(each).relative_to(folder) for each in mounts_below(folder)} - {Path()}
-        # Those that backups have.
+        # The inner mounts that backups include.
         self.saved: dict[Path, mountinfo.Mount] = {}
         for point in sorted(each for each in points if not self.is_excluded(each)):
             # A later mount may hide it.

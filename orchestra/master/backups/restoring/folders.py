@@ -33,7 +33,7 @@ class FolderRestore:
         self._plans: dict[SavedVolume, folder_plan.FolderPlan] = {}
         # For a folder that the backup lacks, this is from an earlier backup.
         self._data: dict[SavedVolume, VolumeInBackup] = {}
-        # Those that `check` has found to stay as they are.
+        # The folders that `check` has decided to leave unchanged.
         self._skipped: set[SavedVolume] = set()
         self.failures = 0
 
