@@ -61,6 +61,16 @@ class Reported(OrchestraError):
         self.lines = list(lines)
 
 
+class NewerFormat(OrchestraError):
+    """A later release has written the data. `subject` names it, such as "the backup /srv/b.snapshot"."""
+
+    def __init__(self, subject: str, found: int, supported: int) -> None:
+        super().__init__(
+            f"{subject} has format {found}, and this version of Orchestra reads formats up to {supported}: "
+            "use the version that wrote it, or a later one"
+        )
+
+
 class ApiError(OrchestraError):
     """An API request failed. `reason` is Kubernetes' StatusReason.
 

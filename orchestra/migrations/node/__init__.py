@@ -1,0 +1,1 @@
+"""The migrations of an agent's data directory."""
