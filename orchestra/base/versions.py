@@ -1,4 +1,4 @@
-"""The version that Orchestra reports to Kubernetes clients, at `/version` and in `kubeletVersion`."""
+"""The version that Orchestra reports, at `/version` and in `kubeletVersion`, and its oldest peer."""
 
 import re
 from typing import Final
@@ -9,6 +9,8 @@ import orchestra
 KUBERNETES_VERSION: Final = "1.37.2"
 # The major and the minor number of one of Orchestra's versions.
 Release = tuple[int, int]
+# The oldest release whose masters, agents, spawners and clients run beside this one.
+OLDEST_PEER: Final[Release] = (0, 7)
 _SEPARATOR: Final = "+orchestra."
 # A semantic version such as v1.37.2+orchestra.0.7.0. Helm charts and operators ignore the part after the plus
 # sign in comparisons.
@@ -16,10 +18,7 @@ REPORTED_VERSION: Final = f"v{KUBERNETES_VERSION}{_SEPARATOR}{orchestra.__versio
 
 
 def orchestra_version_of(kubelet_version: str) -> str:
-    """Extracts Orchestra's own version from a node's `kubeletVersion`.
-
-    Up to Orchestra 0.4.0, that field held only Orchestra's version, such as "v0.4.0".
-    """
+    """Extracts Orchestra's own version from a `kubeletVersion`. A bare version only loses its "v"."""
     return kubelet_version.rpartition(_SEPARATOR)[2].removeprefix("v")
 
 
@@ -30,3 +29,23 @@ def release_of(kubelet_version: str) -> Release:
 
 
 OWN_RELEASE: Final[Release] = release_of(REPORTED_VERSION)
+
+
+def is_too_old(version: str) -> bool:
+    """Whether a peer must be refused, by its `kubeletVersion` or its bare version, such as "0.7.0.dev0"."""
+    return release_of(version) < OLDEST_PEER
+
+
+def too_old_message(peer: str, version: str = "") -> str:
+    """Returns why a peer is refused, and what to do about it.
+
+    Args:
+        peer: the sentence's subject, such as 'the agent of node "pi2"'.
+        version: as for `is_too_old`, or empty if the peer does not tell it.
+    """
+    oldest = "{}.{}.0".format(*OLDEST_PEER)
+    release = f"Orchestra {orchestra_version_of(version)}" if version else "an earlier release"
+    return (
+        f"{peer} runs {release}, but {orchestra.__version__} runs only beside {oldest} or later: "
+        "upgrade through each release in between, or stop the whole cluster and start it on the new release"
+    )
