@@ -26,7 +26,7 @@ sys.path.insert(0, str(ROOT / "scripts" / "generators"))
 FOLDER = "orchestra_client_files"
 # Whole packages, because kinds import their modules by name. The layers of the checkout's pyproject.toml keep
 # them from importing any other, except `linux`, which a test rules out.
-PACKAGES = ("client", "aio", "objects", "base", "pb", "moved")
+PACKAGES = ("client", "aio", "objects", "base", "pb")
 LIBRARIES = (
     # It has google.rpc, the details of errors.
     "googleapis-common-protos>=1.66,<2",

@@ -35,12 +35,6 @@ ALLOWED = {
     ("agents/orchestra_agent/runtime/spawner/containers/child.py", "sys.meta_path"): Allowance(
         _PYTHON, "tests/integration/test_unpatched.py::test_without_finders_nothing_can_be_imported"
     ),
-    ("orchestra/__init__.py", "sys.meta_path"): Allowance(
-        _PYTHON, "tests/released/test_modules.py::test_an_old_path_yields_the_module_of_today"
-    ),
-    ("orchestra/moved/__init__.py", "sys.modules"): Allowance(
-        _PYTHON, "tests/released/test_modules.py::test_an_old_path_yields_the_module_of_today"
-    ),
     ("orchestra/aio/loop_monitor.py", "_current_frames"): Allowance(
         _PYTHON, "tests/integration/test_private_names.py::test_the_stack_of_a_busy_thread_is_described"
     ),

@@ -14,8 +14,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 CHECKED_FOLDERS = ("orchestra", "agents", "scripts")
-# This file names the words that it bans, and the table of old module paths must keep the old names.
-EXEMPT_FILES = (Path(__file__).resolve(), ROOT / "orchestra" / "moved" / "modules.py")
+# This file names the words that it bans.
+EXEMPT_FILE = Path(__file__).resolve()
 # A folder with more modules needs subpackages, unless it is a list: one module for each verb, kind, and so on.
 MODULES_PER_FOLDER_MAX = 25
 LIST_FOLDERS = (
@@ -199,7 +199,7 @@ def main(arguments: list[str]) -> int:
     sources = []
     for place in places:
         sources += sorted(place.rglob("*.py")) if place.is_dir() else [place]
-    sources = [path for path in sources if "_pb2" not in path.name and path not in EXEMPT_FILES]
+    sources = [path for path in sources if "_pb2" not in path.name and path != EXEMPT_FILE]
     problems = [
         f"{os.path.relpath(folder)}: more than {MODULES_PER_FOLDER_MAX} modules: group them by subject"
         for folder in crowded_folders(sources)

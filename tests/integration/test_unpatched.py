@@ -29,7 +29,7 @@ import builtins, gc, importlib, os, sys
 def state():
     found = {"os.environ": dict(os.environ), "sys.path": list(sys.path), "builtins": set(vars(builtins))}
     found["gc"] = gc.isenabled(), gc.get_threshold()
-    found["sys.meta_path"] = [each for each in sys.meta_path if type(each).__module__ != "orchestra.moved"]
+    found["sys.meta_path"] = list(sys.meta_path)
     for name in libraries:
         found[f"sys.modules[{name}]"] = sys.modules[name]
         for key, value in list(vars(sys.modules[name]).items()):

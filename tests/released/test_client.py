@@ -1,16 +1,16 @@
-"""A program written for 0.3.0's `orchestra.client`: each class, method and argument as it was there.
+"""The names and calls that the last release's manual, its examples and `help(Client)` show.
 
-Nothing in it may have to change for a later version, except by an upgrade step of the changelog.
+Nothing here may have to change, except by an upgrade step of the changelog.
 """
 
 import asyncio
 import sys
 from collections.abc import AsyncIterator
+from pkgutil import resolve_name
 
 import grpc
 import pytest
 import pytest_asyncio
-from orchestra.cli.local_cluster import LocalCluster, free_port
 
 from orchestra.base.errors import (
     AlreadyExists,
@@ -23,6 +23,7 @@ from orchestra.base.errors import (
     PreconditionFailed,
 )
 from orchestra.client import Client, CommandResult, Exchange, ObjectList, Output, PortForward, WatchEvent
+from orchestra.hosts.local.cluster import LocalCluster, free_port
 from orchestra.objects.kinds import POD
 from orchestra.pb import api_v1_pb2, api_v1_pb2_grpc, apps, autoscaling, core, meta
 from tests.integration.test_pod_streams import ECHO
@@ -31,6 +32,42 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 SECONDS = 60.0
 SCRIPT = "echo out; echo err >&2; while read line; do echo heard $line; done; exit 5"
+METHODS = """
+    get list watch create update patch apply server_apply delete delete_collection get_scale update_scale kinds
+    kind logs exec attach connect port_forward pod_usage deleted_pods version status node_usage snapshot summary
+    explain explain_url members add_member remove_member promote_member move_leader whoami can_i rules
+    create_token review_token create_user admit_user create_join_token list_credentials revoke revoke_access
+    authorities secure security_status rotate_authority rotate_secret_key export_keyring backups faults vpn
+"""
+CLUSTER_MEMBERS = """
+    load_image apply run run_on wait_ready node_of url address probe add_master discard_master machine client
+    kubeconfig environment host_address heal kill kill_leader terminate power_off freeze partition delay loss
+"""
+NAMES = {
+    "orchestra.base.errors": (
+        "AlreadyExists ApiError Conflict DeadlineExceeded Expired Forbidden NotFound TooManyRequests "
+        "Unauthorized Unavailable"
+    ),
+    "orchestra.client": "Credentials proxy_request sync_proxy_request",
+    "orchestra.client:Client": METHODS,
+    "orchestra.client:SyncClient": METHODS,
+    "orchestra.client.protos": "main",
+    "orchestra.objects.kinds": "DEPLOYMENT JOB Kind LEASE POD",
+    "orchestra.objects.manifests": "load_documents",
+    "orchestra.objects.times": "micro_time_from_ns",
+    "orchestra.pb.apps": "Deployment",
+    "orchestra.pb.batch": "Job",
+    "orchestra.pb.coordination": "Lease",
+    "orchestra.pb.core": "Pod",
+    "orchestra.pb.meta": "ObjectMeta",
+    "orchestra.pb.policy": "PodDisruptionBudget",
+    "orchestra.testing": "FaultError NeedsRoot",
+    "orchestra.testing:AsyncCluster": CLUSTER_MEMBERS,
+    "orchestra.testing:Cluster": CLUSTER_MEMBERS,
+    # Releases have written these two paths into the script `orchestra` and into kubeconfigs.
+    "orchestra.cli.entry": "main",
+    "orchestra.cli.kubeconfig.plugin": "__file__",
+}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
@@ -69,6 +106,11 @@ async def runs(client: Client, name: str) -> core.Pod:
             if event.obj.status.phase == "Running":
                 return event.obj
     raise AssertionError("the watch ended")
+
+
+async def test_names() -> None:
+    for owner, names in NAMES.items():
+        assert [name for name in names.split() if not hasattr(resolve_name(owner), name)] == [], owner
 
 
 async def test_objects(client: Client) -> None:

@@ -1,14 +1,13 @@
-"""Every command and every flag of a released version is understood, in each way it could be written."""
-
-from pathlib import Path
+"""Every command and every flag of the last release is understood, in each way it could be written."""
 
 from orchestra.cli.flags import GLOBAL_FLAGS, parse
 from orchestra.cli.main import find_command
+from tests.released.versions import LAST_RELEASE, RELEASED
 
 
-def test_every_line_is_understood(release: Path) -> None:
+def test_every_line_is_understood() -> None:
     """A line of the file: the words of a command, then a flag in the forms it takes."""
-    lines = (release / "flags.txt").read_text().splitlines()
+    lines = (RELEASED / LAST_RELEASE / "flags.txt").read_text().splitlines()
     assert len(lines) > 300
     for line in lines:
         words, *forms = line.split(" | ")

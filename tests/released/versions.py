@@ -10,7 +10,8 @@ A release's folder in tests/testdata/released has these files, except those of l
 - objects.yaml, history.txt, volume.txt: what `get` and `rollout history` printed, and what a pod wrote.
 - user.yaml, kubeconfig*, vpn.conf: a user's context, kubeconfigs and VPN configuration.
 - ingress-roots.pem, provider-authority.pem: the CAs of the Ingresses and of the OpenID Connect provider.
-- api.binpb, flags.txt, modules.txt: the protobuf descriptors, commands and Python names that it offered.
+- api.binpb: the protobuf descriptors.
+- flags.txt: the commands and flags that it offered. Only the last release keeps this file.
 """
 
 from pathlib import Path

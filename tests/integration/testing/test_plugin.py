@@ -18,7 +18,7 @@ import sys
 def test_nothing_is_loaded(pytestconfig):
     assert pytestconfig.pluginmanager.has_plugin("orchestra")
     loaded = {name for name in sys.modules if name.startswith(("orchestra", "grpc", "google.protobuf"))}
-    assert loaded == {"orchestra", "orchestra.moved", "orchestra.testing", "orchestra.testing.plugin"}
+    assert loaded == {"orchestra", "orchestra.testing", "orchestra.testing.plugin"}
 """
 
 WITHOUT_ROOT = """

@@ -1,9 +1,8 @@
-"""Writes `flags.txt`, `modules.txt` and `api.binpb` into the folder that is its argument.
+"""Writes `flags.txt` and `api.binpb` into the folder that is its argument.
 
 It describes the Orchestra that it imports, so it runs with the release's code in PYTHONPATH.
 """
 
-import ast
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -41,33 +40,8 @@ def _flag_lines() -> Iterator[str]:
         yield from _command_lines(find_command([verb])[0])
 
 
-def _public_names(source: Path) -> list[str]:
-    names = []
-    for node in ast.parse(source.read_bytes()).body:
-        match node:
-            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.ClassDef(name=name):
-                names.append(name)
-            case ast.Assign(targets=[ast.Name(id=name)]) | ast.AnnAssign(target=ast.Name(id=name)):
-                names.append(name)
-    return [name for name in dict.fromkeys(names) if not name.startswith("_")]
-
-
-def _module_lines() -> Iterator[str]:
-    for root, package in ((_CODE, "orchestra"), (_CODE / "agents", "orchestra_agent")):
-        for source in (root / package).rglob("*.py"):
-            module = ".".join(source.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
-            if module.startswith("orchestra.client") or module in (
-                "orchestra.base.errors",
-                "orchestra.objects.kinds",
-            ):
-                yield " ".join([module, *_public_names(source)])
-            elif not module.endswith(("__main__", "_pb2", "_pb2_grpc")):
-                yield module
-
-
 def main(folder: Path) -> None:
     (folder / "flags.txt").write_text("\n".join(_flag_lines()) + "\n")
-    (folder / "modules.txt").write_text("\n".join(sorted(_module_lines())) + "\n")
     protos = _CODE / "protos"
     options = f"-I{protos}", f"--descriptor_set_out={folder / 'api.binpb'}"
     subprocess.run(
