@@ -8,7 +8,6 @@ import os
 import shutil
 import sys
 from pathlib import Path
-from platform import libc_ver
 
 from setuptools import setup
 from setuptools.command.build_py import build_py
@@ -109,25 +108,6 @@ def dependencies() -> list[str]:
         "segno>=1.6,<2",
         "tzdata>=2025.2",
         "backports.zstd>=1,<2; python_version < '3.14'",
-        *expression_libraries(),
-    ]
-
-
-def expression_libraries() -> list[str]:
-    """What masters need for CEL and patterns, where it has wheels. Without it they refuse expressions.
-
-    The wheels need glibc 2.27 and 64-bit programs. No marker says that: `platform_machine` is the kernel's.
-    So a package that is built on another Linux lacks them.
-    """
-    libc, release = libc_ver()
-    if sys.platform == "linux" and (
-        sys.maxsize < 2**32 or libc != "glibc" or [int(part) for part in release.split(".")[:2]] < [2, 27]
-    ):
-        return []
-    marker = "sys_platform == 'linux' and (platform_machine == 'x86_64' or platform_machine == 'aarch64')"
-    return [
-        f"cel-expr-python>=0.1.4,<0.2; {marker} and python_version < '3.15'",
-        f"google-re2>=1.1.20250722,<2; {marker}",
     ]
 
 

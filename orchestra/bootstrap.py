@@ -6,7 +6,6 @@ removed afterwards.
 """
 
 import contextlib
-import email
 import importlib.util
 import os
 import platform
@@ -15,14 +14,13 @@ import signal
 import subprocess
 import sys
 import tempfile
-import zipfile
 from pathlib import Path
 
 from orchestra.locked import (
     AUTHORITY_FILES,
-    EXPRESSION_LIBRARIES,
     LIBRARIES_FILE,
     PYTHON_FILE,
+    RE2,
     conda,
     has_binary_builds,
     read_own,
@@ -115,20 +113,6 @@ def _download_python(source: Path, folder: str) -> str:
     return f"{prefix}/bin/python3"
 
 
-def _install(python: str, source: Path, options: list[str]) -> None:
-    """Installs a wheel or a checkout with its libraries."""
-    pip = [python, *_PIP_INSTALL, *options]
-    if source.is_dir() or _has_binary_builds():
-        _run([*pip, str(source)])
-        return
-    # The wheel may have been built on another kind of machine, and then requires what this one cannot have.
-    with zipfile.ZipFile(source) as wheel:
-        (name,) = (each for each in wheel.namelist() if each.endswith(".dist-info/METADATA"))
-        requirements = email.message_from_bytes(wheel.read(name)).get_all("Requires-Dist", [])
-    _run([*pip, *(each for each in requirements if not each.startswith(EXPRESSION_LIBRARIES))])
-    _run([*pip, "--no-deps", str(source)])
-
-
 def prepare(source: Path, folder: str, command: str) -> str:
     """Installs Orchestra in the temporary folder, with the locked versions if it can. Returns its Python."""
     is_new_enough = sys.version_info >= _OLDEST_PYTHON
@@ -149,16 +133,17 @@ def prepare(source: Path, folder: str, command: str) -> str:
         )
     constraints = Path(folder, "constraints.txt")
     constraints.write_text(read_own(LIBRARIES_FILE))
+    locked = ["--only-binary=:all:", f"--constraint={constraints}", *([RE2] if _has_binary_builds() else [])]
     print("installing Orchestra's libraries with pip", flush=True)
     for environment, base in pythons.items():
         # pip's output does not matter yet: the last attempt, below, shows a lasting problem.
         with contextlib.suppress(_StepFailed):
             python = _new_environment(base, environment)
-            _install(python, source, ["--only-binary=:all:", f"--constraint={constraints}"])
+            _run([python, *_PIP_INSTALL, *locked, str(source)])
             return python
     # Some library lacks a wheel in its locked version. `orchestra install` reports what it gets instead.
     python = _new_environment(base, environment)
-    _install(python, source, [])
+    _run([python, *_PIP_INSTALL, str(source)])
     return python
 
 

@@ -16,9 +16,8 @@ from typing import Final
 PYTHON_FILE: Final = "orchestra/locked/python.txt"
 RESTIC_FILE: Final = "orchestra/locked/restic.txt"
 LIBRARIES_FILE: Final = "orchestra/locked/libraries.txt"
-# Only masters need these libraries, to evaluate CEL expressions and regular expressions.
-EXPRESSION_LIBRARIES: Final = ("cel-expr-python", "google-re2")
-NEWEST_PYTHON_WITH_CEL: Final = (3, 14)
+# The library of the extra `re2`. A node gets it if `has_binary_builds`.
+RE2: Final = "google-re2"
 # Where distributions keep their CA certificates. The locked Python uses the last of these that exists.
 AUTHORITY_FILES: Final = (
     "/etc/ssl/ca-bundle.pem",
@@ -29,7 +28,7 @@ AUTHORITY_FILES: Final = (
 
 
 def has_binary_builds(arch: str, libc: str, libc_version: tuple[int, ...]) -> bool:
-    """Whether the locked Python and EXPRESSION_LIBRARIES exist for programs of this architecture.
+    """Whether the locked Python and RE2 exist for programs of this architecture.
 
     Environment markers (PEP 508) cannot express this: they know only the kernel's architecture, and no libc.
     """

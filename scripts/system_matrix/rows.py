@@ -67,7 +67,6 @@ def has_32_bit_wheels(site: Site) -> str:
     sizes = site.machine.run("echo $(getconf LONG_BIT) $(uname -m)")
     expect(sizes == "32 x86_64", f"the programs and the kernel are: {sizes}")
     site.can_download_python = False
-    site.limitation = "cannot evaluate CEL"
     return "its programs have 32 bits, and its kernel says x86_64"
 
 

@@ -52,8 +52,6 @@ class Site:
     # The system's Python that the user starts the installation with.
     python: str = "python3"
     can_download_python: bool = True
-    # A part of the one limitation that the installation has to name, if the system has one.
-    limitation: str = ""
 
     def type(self, command: str) -> str:
         """Runs a command as the ordinary user, and returns all that it prints. Raises: Failed."""
@@ -155,17 +153,14 @@ def installs(site: Site, options: str = "") -> str:
 
 def expect_ready(site: Site, said: str) -> str:
     """Checks an installation, given what it has printed. Returns a summary. Raises: Failed."""
-    if site.limitation:
-        named = re.findall(r"^\S* +- (.*)", said, re.MULTILINE)
-        expect(len(named) == 1 and site.limitation in named[0], f"the limitations are wrong:\n{said}")
-    else:
-        expect(not re.search("limited|limitation", said), f"the installation is limited:\n{said}")
-        expect(re.search(r"^\S+ +ready: ", said, re.MULTILINE), f"the installation is not ready:\n{said}")
+    expect(not re.search("limited|limitation", said), f"the installation is limited:\n{said}")
+    expect(re.search(r"^\S+ +ready: ", said, re.MULTILINE), f"the installation is not ready:\n{said}")
     # After a failed download, the installation would succeed with a copy of the system's Python.
     python = site.machine.run("/opt/orchestra/current/bin/python -VV")
     expect(("conda-forge" in python) == site.can_download_python, f"the node has {python}")
-    verdict = f"installed, but {site.limitation}" if site.limitation else "ready, without a limitation"
-    return f"{verdict}, on {'the locked' if site.can_download_python else 'a copied'} Python"
+    return (
+        f"ready, without a limitation, on {'the locked' if site.can_download_python else 'a copied'} Python"
+    )
 
 
 def runs_compose(site: Site) -> str:

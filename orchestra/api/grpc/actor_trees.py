@@ -47,11 +47,7 @@ class ActorTrees:
         self._others_expire_at = float("-inf")
 
     def own(self) -> api.ActorsResponse:
-        from orchestra.objects.cel_packages import missing_cel_packages
-
-        report = actors_report(f"master/{self._name}", self._actors())
-        report.missing_cel_packages.extend(missing_cel_packages())
-        return report
+        return actors_report(f"master/{self._name}", self._actors())
 
     async def answer(self, request: api.ActorsRequest, context: Context) -> api.ActorsResponse | bytes:
         if request.master and request.node:

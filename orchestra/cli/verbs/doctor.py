@@ -37,10 +37,8 @@ from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.versions import release_python_findings
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
-from orchestra.objects.cel_packages import missing_cel_packages
 from orchestra.objects.findings.failed_checks import FAILED_CHECK, failed_check_findings
 from orchestra.objects.findings.finding import Finding, worst_first
-from orchestra.objects.findings.masters import cel_findings
 from orchestra.objects.findings.mesh_status import PathData
 
 # The most paths of the mesh in the text output.
@@ -102,9 +100,6 @@ def _machine_checks(
         is_used_on_nodes=cluster.lacks_restic,
         is_used_on_masters=cluster.has_backup_setting,
     )
-    # The masters of a cluster report this themselves, and may run with another Python than this command.
-    if MASTER in purpose.roles and not cluster.exists:
-        checks["CEL"] = lambda: cel_findings("", missing_cel_packages())
     if wants_mirrors or cluster.uses_mirrors or facts.has_mirrored_volumes:
         checks["DRBD"] = lambda: mirror_findings(facts, purpose)
     if (clock := cluster.clock) is not None:

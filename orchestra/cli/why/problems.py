@@ -22,9 +22,7 @@ _PROBLEMS_MAX: Final = 200
 _EXPLAINED_MAX: Final = 20
 _SUMMARY_SECONDS: Final = 5.0
 # The doctor has its own findings for the other problems outside of namespaces.
-_KNOWN_ONLY_TO_LEADER: Final = re.compile(
-    "node/.+/disk(/.*)?|master/.+/cel|notification/.+|check/.+|data/.+|network/.+"
-)
+_KNOWN_ONLY_TO_LEADER: Final = re.compile("node/.+/disk(/.*)?|notification/.+|check/.+|data/.+|network/.+")
 # The overview reports static pods with the same name on different nodes as one subject of this made-up kind.
 _STATIC_PODS: Final = "StaticPods"
 

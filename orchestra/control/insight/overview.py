@@ -406,7 +406,6 @@ class _Viewer:
             is_bad = any(each.state == pb.BAD for each in publisher.polled.masters)
             yield from (_problem_of_finding(each, is_bad=is_bad) for each in publisher.polled.master_findings)
             yield from (_problem_of_finding(each, is_bad=True) for each in publisher.polled.actor_findings)
-            yield from map(_problem_of_finding, publisher.polled.cel_findings)
             yield from map(_problem_of_finding, publisher.destination_findings)
             yield from map(_problem_of_finding, publisher.polled.sign_in_findings)
             # They name the data of all namespaces.

@@ -16,7 +16,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.cluster import actor_findings
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.masters import cel_findings, master_findings, sign_in_outage
+from orchestra.objects.findings.masters import master_findings, sign_in_outage
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, NODE, SERVICE_CIDR, STATEFUL_SET
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import api_v1_pb2 as api
@@ -40,7 +40,6 @@ class PolledState:
         self.masters: Sequence[pb.Master] = ()
         self.master_findings: Sequence[Finding] = ()
         self.actor_findings: Sequence[Finding] = ()
-        self.cel_findings: Sequence[Finding] = ()
         self.fault_findings: Sequence[Finding] = ()
         self.sign_in_findings: Sequence[Finding] = ()
         # The problems of the WireGuard mesh between the nodes.
@@ -61,7 +60,6 @@ class PolledState:
             self.masters,
             self.master_findings,
             self.actor_findings,
-            self.cel_findings,
             self.fault_findings,
             self.sign_in_findings,
             self.mesh_findings,
@@ -154,11 +152,6 @@ class PolledState:
         if self._masters.actor_trees is not None:
             trees = await self._masters.actor_trees()
             self.actor_findings = [each for tree in trees for each in actor_findings(tree)]
-            self.cel_findings = [
-                each
-                for tree in trees
-                for each in cel_findings(tree.process.removeprefix("master/"), tree.missing_cel_packages)
-            ]
 
     async def poll_backups(self) -> None:
         if self._masters.backups is not None:

@@ -15,8 +15,7 @@ from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.node_check import pods
 from orchestra.hosts.node_check.pods import NAME, NAMESPACE, NodeReport
-from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings.masters import cel_findings
+from orchestra.hosts.services.layout import AGENT
 from orchestra.objects.kinds import POD
 
 _POD_SECONDS: Final = 90.0
@@ -39,8 +38,6 @@ async def check_host(cluster: SshClusterClient, remote: RemoteHost) -> None:
     what = f"{' and '.join(installed.roles)}, {installed.release}"
     limitations = [] if remote.facts.starts_services else [_NOT_AT_BOOT]
     verdict = "ready"
-    if MASTER in installed.roles:
-        limitations += await _limitations_of_master(remote)
     if AGENT in installed.roles:
         remote.show_step("running a test pod")
         has_master = bool(cluster.master_hosts())
@@ -64,18 +61,6 @@ async def check_host(cluster: SshClusterClient, remote: RemoteHost) -> None:
         f"installed, with limitations:\n{listed}"
         "`orchestra doctor` on the machine has more advice. After a fix, run this command again."
     )
-
-
-async def _limitations_of_master(remote: RemoteHost) -> list[str]:
-    try:
-        result = await remote.run_orchestra("actors", f"master/{remote.name}", "--output=json")
-    except CommandFailed as error:
-        # An older release has no such command.
-        if error.result.code == _USAGE_ERROR:
-            return []
-        raise
-    missing_packages = json.loads(result.out).get("missingCelPackages", ())
-    return [str(each) for each in cel_findings(remote.name, missing_packages)]
 
 
 async def _check_on_node(remote: RemoteHost, keep_seconds: int) -> NodeReport | None:

@@ -10,9 +10,8 @@ Start reading at `environment.py`. `compiler/` turns an expression into a Python
 the functions that expressions can call. These two packages are imported by the first call of `compile`, and
 RE2 by the first regular expression.
 
-Only the parser (cel-cpp) and RE2 are third-party libraries. The type checker, the cost estimator and the
-evaluator are our own, because no Python library limits the cost of an evaluation, or checks types against an
-OpenAPI schema.
+All but RE2 is our own code, because no Python library limits the cost of an evaluation, or checks types
+against an OpenAPI schema.
 """
 
 from orchestra.objects.cel.authorizer import (

@@ -107,9 +107,7 @@ class Environment:
         from orchestra.objects.cel.compiler import checker, estimator, literals, parser, planner
 
         try:
-            tree = parser.parse(expression)
-            if self._has_bind:
-                parser.expand_binds(tree)
+            tree = parser.parse(expression, has_bind=self._has_bind)
             issues = checker.check(tree, self.variables, self._extensions)
             if issues := issues or list(literals.literal_issues(tree)):
                 raise compile_error_at(expression, issues)

@@ -18,6 +18,14 @@ class CompileError(Exception):
     """An expression does not compile. The message is what Kubernetes puts after `compilation failed: `."""
 
 
+class SourceError(Exception):
+    """Ends parsing at the first issue. The parser turns it into a CompileError, which shows the line."""
+
+    def __init__(self, offset: int, message: str) -> None:
+        super().__init__(message)
+        self.issue: Issue = (offset, message)
+
+
 class EvalError(Exception):
     """The evaluation of an expression failed, for example with `no such key: x`."""
 

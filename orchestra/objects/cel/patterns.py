@@ -25,7 +25,7 @@ from orchestra.objects.cel.text import shorten_for_error, utf8
 from orchestra.objects.pattern_worker_hook import PatternWorker
 
 if TYPE_CHECKING:
-    from orchestra.objects.cel.automata.program import Instruction
+    from orchestra.objects.cel.automata.program import Instruction, Match
 
 LENGTH_MAX: Final = 32 * 1024
 # The most Unicode classes such as `\pL` in a pattern. Parsing one takes as long as compiling a few hundred
@@ -45,7 +45,7 @@ _USUAL_INSTRUCTIONS_MAX: Final = _USUAL_BYTES // _BYTES_PER_INSTRUCTION
 # The charge for a pattern with a syntax error, in instructions.
 _SYNTAX_ERROR_COST: Final = 100
 # One unit of work pays for compiling one instruction, or for this many steps of a search.
-_STEPS_PER_WORK: Final = 256
+STEPS_PER_WORK: Final = 256
 # A step of a search in Python takes as long as this many of RE2's.
 _PYTHON_SLOWDOWN: Final = 200
 # A pattern within these three limits compiles within _QUICK_SECONDS, and so need not go to the worker.
@@ -75,6 +75,14 @@ _GO_MESSAGES: Final = {
 }
 
 
+# Charges instructions or steps to the caller's budget, and raises an exception if that is exceeded.
+Spend = Callable[[int], None]
+
+
+def _spend_nothing(_: int) -> None:
+    """Stands for a budget without a limit."""
+
+
 class PatternError(ValueError):
     """A pattern is invalid. The message is Go's: error parsing regexp: missing closing ): `(a`."""
 
@@ -89,25 +97,21 @@ class Pattern:
         # The number of instructions. At worst, a search takes one step per instruction and byte of text.
         self.size: int = regexp.programsize
 
-    @property
-    def steps_per_character(self) -> int:
-        """The worst case of a search, in RE2's steps."""
-        return self.size
+    def search(self, text: str, spend: Spend = _spend_nothing) -> bool:
+        """Whether the pattern matches anywhere in the text. `spend` is charged the search, in RE2's steps."""
+        spend(self.size * len(text))
+        return self._has_match(utf8(text))
 
-    def search_work(self, text: str) -> int:
-        """Returns the worst-case work of a search, in a budget's units. `search` itself has no limit."""
-        return self.steps_per_character * len(text) // _STEPS_PER_WORK
-
-    def search(self, text: str) -> bool:
-        """Whether the pattern matches anywhere in the text."""
-        return self._regexp.search(utf8(text)) is not None
+    def _has_match(self, data: bytes) -> bool:
+        return self._regexp.search(data) is not None
 
     def _spans(self, data: bytes) -> Iterable[tuple[int, int]]:
         """Returns the start and end of each match, as byte offsets."""
         return (match.span() for match in self._regexp.finditer(data))
 
-    def find_all(self, text: str) -> Iterator[str]:
+    def find_all(self, text: str, spend: Spend = _spend_nothing) -> Iterator[str]:
         """Yields the matches from left to right. As in Go, an empty match right after a match is skipped."""
+        spend(self.size * len(text))
         data = utf8(text)
         last_end = -1
         for start, end in self._spans(data):
@@ -128,8 +132,8 @@ class _WorkerPattern(Pattern):
         self._memory_bytes = memory_bytes
         self.size = size
 
-    def search(self, text: str) -> bool:
-        return bool(self._search_in_worker(utf8(text), matches_max=1))
+    def _has_match(self, data: bytes) -> bool:
+        return bool(self._search_in_worker(data, matches_max=1))
 
     def _spans(self, data: bytes) -> Iterable[tuple[int, int]]:
         return self._search_in_worker(data, _MATCHES_MAX)
@@ -143,7 +147,11 @@ class _WorkerPattern(Pattern):
 
 
 class _PythonPattern(Pattern):
-    """A pattern on a machine without RE2. It cannot `find_all`, so CEL is not offered there."""
+    """A pattern on a machine without RE2.
+
+    A search is charged for the steps that it takes. At Python's speed, the worst case of an ordinary pattern
+    would exceed budgets that RE2 keeps.
+    """
 
     __slots__ = ("_program",)
 
@@ -151,24 +159,36 @@ class _PythonPattern(Pattern):
         self._program = program
         self.size = len(program)
 
-    @property
-    def steps_per_character(self) -> int:
-        return (self.size + 1) * _PYTHON_SLOWDOWN
+    def search(self, text: str, spend: Spend = _spend_nothing) -> bool:
+        # Encoding the text takes time also if the search ends at its first character.
+        spend(len(text))
+        return self._first_match(utf8(text).decode(), spend, start=0, takes_any=True) is not None
 
-    def search(self, text: str) -> bool:
+    def find_all(self, text: str, spend: Spend = _spend_nothing) -> Iterator[str]:
+        spend(len(text))
+        text = utf8(text).decode()
+        start = 0
+        last_end = -1
+        while match := self._first_match(text, spend, start):
+            if match.end > last_end:
+                yield text[match.start : match.end]
+            last_end = match.end
+            start = max(match.end, match.start + 1)
+
+    def _first_match(self, text: str, spend: Spend, start: int, *, takes_any: bool = False) -> "Match | None":
         from orchestra.objects.cel.automata.program import search
 
-        return search(self._program, text)
+        def spend_python_steps(steps: int) -> None:
+            spend(steps * _PYTHON_SLOWDOWN)
+
+        return search(self._program, text, spend_python_steps, start=start, takes_any=takes_any)
 
 
 class _NeedsThread(Exception):
     """A pattern must go to the worker, but the code is running on the event loop, which must not block."""
 
 
-# Charges a number of instructions to the caller's budget, and raises an exception if that is exceeded.
-Spend = Callable[[int], None]
-
-_SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=lambda _: None)
+_SPEND: Final[ContextVar[Spend]] = ContextVar("spend", default=_spend_nothing)
 
 
 @contextmanager
@@ -225,6 +245,36 @@ def compile_pattern(pattern: str, spend: Spend | None = None, *, only_validate: 
     raise PatternError(
         f"error parsing regexp: {_GO_MESSAGES.get(problem, problem)}: `{shorten_for_error(part or pattern)}`"
     )
+
+
+def group_finder(pattern: str) -> Callable[[str], dict[str, str] | None]:
+    """Returns a function that gives the groups of the first match in a text, by number and by name.
+
+    The pattern must be valid and small: nothing is charged. Groups outside the match are left out.
+    """
+    if _has_re2():
+        import re2
+
+        regexp = re2.compile(pattern)
+
+        def groups_by_re2(text: str) -> dict[str, str] | None:
+            if (match := regexp.search(text)) is None:
+                return None
+            groups = dict(enumerate((match[0], *match.groups()))) | match.groupdict()
+            return {str(key): captured for key, captured in groups.items() if captured is not None}
+
+        return groups_by_re2
+
+    from orchestra.objects.cel.automata.program import search
+    from orchestra.objects.cel.automata.syntax import translate
+
+    program = translate(pattern, _USUAL_INSTRUCTIONS_MAX, captures=True)
+
+    def groups_in_python(text: str) -> dict[str, str] | None:
+        match = search(program, text)
+        return None if match is None else match.groups(text)
+
+    return groups_in_python
 
 
 def _is_on_event_loop() -> bool:
@@ -300,7 +350,7 @@ def _compile_in_python(pattern: str, memory_bytes: int) -> Pattern | str:
     from orchestra.objects.cel.automata.syntax import InvalidPattern, translate
 
     try:
-        return _PythonPattern(translate(pattern, memory_bytes // _BYTES_PER_INSTRUCTION))
+        return _PythonPattern(translate(utf8(pattern).decode(), memory_bytes // _BYTES_PER_INSTRUCTION))
     except InvalidPattern as error:
         return str(error)
 

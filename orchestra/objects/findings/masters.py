@@ -1,11 +1,10 @@
-"""Health checks of the masters' Raft group: leadership, quorum, disks, network links and libraries."""
+"""Health checks of the masters' Raft group: leadership, quorum, disks and network links."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from orchestra.objects.cel_packages import RE2_PACKAGE
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.pb import api_v1_pb2 as api
 
@@ -61,26 +60,6 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
     if voters and voters % 2 == 0:
         problem = f"{voters} masters tolerate no more failed machines than {voters - 1} would"
         yield Finding(problem, "add a master, or remove one", is_fatal=False, is_quiet=True)
-
-
-def cel_findings(master: str, missing_packages: Sequence[str]) -> Iterator[Finding]:
-    """Yields a finding if a master lacks a package for CEL. "" stands for this machine."""
-    if not missing_packages:
-        return
-    subject = f"master {master}" if master else "a master on this machine"
-    # RE2 has wheels for every Python on the platforms for which CEL has any.
-    if RE2_PACKAGE in missing_packages:
-        remedy = "if you need those, run every master on x86-64 or 64-bit Arm, with glibc 2.27 or newer"
-    else:
-        remedy = "if you need those, run it with Python 3.14 or older, which `orchestra install` downloads"
-    yield Finding(
-        f"{subject} cannot evaluate CEL: it lacks {' and '.join(missing_packages)}, so it refuses admission "
-        "policies, matchConditions, device selectors, and custom objects with validation rules",
-        remedy,
-        is_fatal=False,
-        id=f"master/{master}/cel",
-        is_quiet=True,
-    )
 
 
 def sign_in_outage(problem: str, route_count: int) -> Finding:

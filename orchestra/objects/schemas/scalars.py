@@ -37,9 +37,10 @@ class PatternMatcher:
             if len(self._compiled) >= _PATTERNS_KEPT_MAX:
                 self._compiled.clear()
             pattern = self._compiled[source] = patterns.compile_pattern(source, self._budget.spend_on_pattern)
-        instructions = pattern.steps_per_character * len(text)
-        self._budget.spend(_STEPS_PER_SEARCH + instructions // _INSTRUCTIONS_PER_STEP)
-        return pattern.search(text)
+        self._budget.spend(_STEPS_PER_SEARCH)
+        return pattern.search(
+            text, lambda instructions: self._budget.spend(instructions // _INSTRUCTIONS_PER_STEP)
+        )
 
 
 def should_fault(link: PathLink, value: Any, *requirement: Any) -> SchemaFault:

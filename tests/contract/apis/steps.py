@@ -8,28 +8,13 @@ from typing import Any
 import pytest
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import (
-    IP_ADDRESS,
-    KINDS,
-    MUTATING_ADMISSION_POLICY,
-    NAMESPACE,
-    VALIDATING_ADMISSION_POLICY,
-    VALIDATING_WEBHOOK_CONFIGURATION,
-    Kind,
-)
+from orchestra.objects.kinds import IP_ADDRESS, KINDS, NAMESPACE, Kind
 from tests.contract.apis.object_api import ObjectApi
-from tests.libraries import needs_cel
 from tests.unit.store.samples import NAMED_BY_SPEC
 
 # The name of an IPAddress is an address. The conformance tests run every verb on it.
 _KINDS = [kind for kind in KINDS if kind not in (IP_ADDRESS, *NAMED_BY_SPEC)]
 _REMOTE_APIS = ("grpc", "json", "protobuf")
-
-
-def _marks_of(kind: Kind) -> list[pytest.MarkDecorator]:
-    """The samples of some kinds have CEL expressions."""
-    with_cel = (MUTATING_ADMISSION_POLICY, VALIDATING_ADMISSION_POLICY, VALIDATING_WEBHOOK_CONFIGURATION)
-    return [needs_cel] if kind in with_cel else []
 
 
 def _kinds_and_apis() -> Iterator[object]:
@@ -41,16 +26,12 @@ def _kinds_and_apis() -> Iterator[object]:
     """
     for kind, chosen in zip(_KINDS, itertools.cycle(_REMOTE_APIS)):
         for api_name in ("store", *_REMOTE_APIS):
-            marks = _marks_of(kind)
-            if api_name not in ("store", chosen):
-                marks.append(pytest.mark.exhaustive)
+            marks = () if api_name in ("store", chosen) else pytest.mark.exhaustive
             yield pytest.param(api_name, kind, id=f"{api_name}-{kind.plural}", marks=marks)
 
 
 EVERY_KIND_ON_TWO_APIS = pytest.mark.parametrize(("api", "kind"), list(_kinds_and_apis()), indirect=["api"])
-EVERY_KIND = pytest.mark.parametrize(
-    "kind", [pytest.param(kind, id=kind.plural, marks=_marks_of(kind)) for kind in _KINDS]
-)
+EVERY_KIND = pytest.mark.parametrize("kind", [pytest.param(kind, id=kind.plural) for kind in _KINDS])
 # For what Kubernetes' REST API leaves to its clients, or answers in another way.
 NOT_OVER_REST = pytest.mark.parametrize("api", ["store", "grpc"], indirect=True)
 

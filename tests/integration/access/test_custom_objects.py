@@ -53,7 +53,7 @@ async def test_commands_load_no_cel_and_a_short_read_no_asyncio(master, tmp_path
     for line in ("apply --dry-run=client", "apply"):
         code, _, modules = await orchestra(*line.split(), "-f", str(path), *server, then=MODULES)
         assert code == 0, modules
-        assert not [name for name in modules.split() if name.startswith("cel")]
+        assert not [name for name in modules.split() if name.startswith("orchestra.objects.cel.compiler")]
     code, out, modules = await orchestra("get", "wg", *server, then=MODULES)
     assert (code, out) == (0, await master.good("get wg"))
     assert "asyncio" not in modules.split()

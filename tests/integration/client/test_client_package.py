@@ -119,11 +119,11 @@ def test_the_wheel_has_all_that_the_client_imports(wheel: Path) -> None:
     graph.remove_import(importer="orchestra.aio.rpc.engine", imported="orchestra.aio.rpc.http2.server")
     assert libraries("orchestra.client") == LIBRARIES.keys()
     assert set(LIBRARIES.values()) <= {each.name for each in requirements_of(wheel) if not each.marker}
-    # Validation works without the last two, as on macOS.
+    # Validation works without RE2, as on macOS.
     validation = libraries(
         "orchestra.objects.manifests", *graph.find_descendants("orchestra.objects.strategies")
     )
-    assert validation - LIBRARIES.keys() == {"cronsim", "cryptography", "cel_expr_python", "re2"}
+    assert validation - LIBRARIES.keys() == {"cronsim", "cryptography", "re2"}
 
 
 def test_both_distributions_allow_the_same_versions(wheel: Path) -> None:

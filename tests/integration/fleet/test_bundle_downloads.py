@@ -85,9 +85,10 @@ async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
     ("arch", "libc", "version"),
     [("aarch64", "musl", (1, 2, 5)), ("aarch64", "glibc", (2, 26)), ("i686", "glibc", (2, 41))],
 )
-async def test_a_host_without_wheels_for_cel_gets_the_other_libraries(needing, index, arch, libc, version):
+async def test_a_host_without_a_wheel_of_re2_gets_the_other_libraries(needing, index, arch, libc, version):
     index("there")
-    bundle = await needing("there", "cel-expr-python", "google-re2").for_host(
+    index("google-re2")
+    bundle = await needing("there", locks={LIBRARIES_FILE: "there==1.0\ngoogle-re2==1.0"}).for_host(
         replace(PI, user_arch=arch, libc=libc, libc_version=version)
     )
     assert list(content(bundle.libraries)) == ["there.txt"]
@@ -179,21 +180,21 @@ async def test_libraries_have_the_locked_versions_or_a_note_says_so(
     assert any(f"untested versions of {library}" in each for each in said) == is_noted
 
 
-@pytest.mark.parametrize(
-    ("system_version", "release_python"),
-    [((3, 15, 0), f"{PARTS}/copied-python-1/bin/python3"), ((3, 12, 0), f"{PARTS}/python-1/bin/python3.13")],
-)
-async def test_a_failed_download_costs_a_host_neither_cel_nor_its_downloaded_python(
-    needing, system_version, release_python
-):
-    facts = replace(
-        PI, python_version=system_version, release_python=release_python, release_python_version=(3, 13, 1)
-    )
+async def test_a_failed_download_does_not_cost_a_host_its_downloaded_python(needing):
+    release_python = f"{PARTS}/python-1/bin/python3.13"
+    facts = replace(PI, release_python=release_python, release_python_version=(3, 13, 1))
     assert (await needing().for_host(facts)).python == release_python
 
 
-async def test_a_release_that_was_built_without_cel_has_it_on_other_hosts(needing, index, tmp_path):
-    index("cel-expr-python")
-    locks = {LIBRARIES_FILE: "cel-expr-python==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
+async def test_a_host_gets_re2_although_the_release_does_not_require_it(needing, index, tmp_path):
+    index("google-re2")
+    locks = {LIBRARIES_FILE: "google-re2==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
     bundle = await needing(locks=locks).for_host(PI)
-    assert (list(content(bundle.libraries)), bundle.is_locked) == (["cel-expr-python.txt"], True)
+    assert (list(content(bundle.libraries)), bundle.is_locked) == (["google-re2.txt"], True)
+
+
+async def test_re2_is_left_out_with_a_note_if_nothing_else_needs_a_download(needing, said, tmp_path):
+    locks = {LIBRARIES_FILE: "google-re2==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
+    bundle = await needing(locks=locks).for_host(PI)
+    assert not content(bundle.libraries)
+    assert any("slower without google-re2" in each for each in said)

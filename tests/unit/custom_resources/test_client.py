@@ -10,10 +10,7 @@ from orchestra.base.errors import BadRequest, Conflict, Invalid, NotFound
 from orchestra.objects.manifests import load_documents
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta
-from tests.libraries import needs_cel
 from tests.unit.custom_resources.widgets import DEFINITION, define, text, widget
-
-pytestmark = needs_cel
 
 WIDGETS = "widgets.example.com"
 

@@ -6,7 +6,6 @@ import pytest
 import yaml
 
 from orchestra.objects.network.gateways import INSTALL_COMMAND
-from tests.libraries import needs_cel
 from tests.unit.custom_resources.widgets import DEFINITION, define, text, widget
 from tests.webhook_servers import configuration, hook, rule
 
@@ -27,7 +26,6 @@ async def filled(shell):
     return shell
 
 
-@needs_cel
 @pytest.mark.parametrize("verb", ["apply", "create", "apply --server-side"])
 async def test_a_definition_and_its_objects_in_one_go(shell, verb):
     shell.write("all.yaml", text("a"), DEFINITION)
@@ -39,7 +37,6 @@ async def test_a_definition_and_its_objects_in_one_go(shell, verb):
     assert await shell.good("delete -f all.yaml --ignore-not-found") == "No resources found\n"
 
 
-@needs_cel
 async def test_the_namespace_of_an_object_whose_kind_has_none_is_dropped(shell):
     shell.write("kind.yaml", DEFINITION.replace("Namespaced", "Cluster"))
     shell.write("w.yaml", text("a, namespace: shop"))
@@ -82,7 +79,6 @@ spec:
 """
 
 
-@needs_cel
 @pytest.mark.parametrize("line", ["apply", "create", "apply --dry-run=client"])
 async def test_all_mistakes_have_their_lines(shell, line):
     await define(shell.client)
@@ -99,7 +95,6 @@ async def test_all_mistakes_have_their_lines(shell, line):
     ]
 
 
-@needs_cel
 async def test_a_rule_and_an_unknown_field_that_only_warns(shell):
     await define(shell.client)
     shell.write("f.yaml", text("a", "{size: 7}"), text("b", "{size: 1, colr: red}"))
@@ -110,7 +105,6 @@ async def test_a_rule_and_an_unknown_field_that_only_warns(shell):
     )
 
 
-@needs_cel
 @pytest.mark.parametrize(
     ("api_version", "kind", "said"),
     [
@@ -138,7 +132,6 @@ async def test_types_that_are_not_served(shell, api_version, kind, said):
     assert await shell("apply -f f.yaml") == (1, "configmap/m created\n", f"f.yaml:{said}\n")
 
 
-@needs_cel
 async def test_get(filled):
     assert await filled.good("get wg") == "NAME   SIZE   READY\na      3      \nb      1      \n"
     assert (
@@ -154,14 +147,12 @@ async def test_get(filled):
     assert 'did you mean "widgets.v1.example.com"?' in await filled.bad("get widgets.v2.example.com")
 
 
-@needs_cel
 async def test_what_get_prints_can_be_applied(filled):
     filled.write("all.yaml", await filled.good("get wg -o yaml"))
     assert (await filled.good("replace -f all.yaml")).count(" replaced") == 2
     assert (await filled.good("replace -f w.yaml")).count(" replaced") == 2
 
 
-@needs_cel
 async def test_a_kind_may_have_the_name_of_a_built_in_one(shell):
     namesake = (
         DEFINITION.replace("widget", "service").replace("Widget", "Service").replace("Namespaced", "Cluster")
@@ -174,7 +165,6 @@ async def test_a_kind_may_have_the_name_of_a_built_in_one(shell):
     assert "clusterIP" in await shell.good("explain service.spec")
 
 
-@needs_cel
 async def test_describe(filled):
     out = await filled.good("describe wg a")
     assert out.startswith(
@@ -185,7 +175,6 @@ async def test_describe(filled):
     )
 
 
-@needs_cel
 async def test_explain(filled):
     assert await filled.good("explain widgets.example.com.spec.color") == (
         "GROUP:      example.com\nKIND:       Widget\nVERSION:    v1\n\n"
@@ -199,7 +188,6 @@ async def test_explain(filled):
     assert 'did you mean "size"?' in await filled.bad("explain wg.spec.siz")
 
 
-@needs_cel
 async def test_changes(filled):
     assert "add --type=merge" in await filled.bad("patch wg a -p {}")
     for line in ("label wg a x=y", "annotate wg/a x=y", "scale wg a --replicas=5 --current-replicas=3"):
@@ -212,7 +200,6 @@ async def test_changes(filled):
     assert "does not work" in await filled.bad("rollout status wg/a")
 
 
-@needs_cel
 async def test_wait(filled):
     await filled.good(f"patch wg a --type=merge --subresource=status -p {READY % 1}")
     assert await filled.good("wait wg/a --for=condition=ready") == "widget.example.com/a condition met\n"
@@ -225,7 +212,6 @@ async def test_wait(filled):
     await filled.good("wait wg/none --for=delete")
 
 
-@needs_cel
 async def test_prune(filled):
     await filled.client.create(widget("by-hand", labels="{app: x}"))
     filled.write("m.yaml", MAP)
@@ -243,7 +229,6 @@ async def test_prune(filled):
     assert "needs a selector" in await filled.bad("apply -f c.yaml --prune")
 
 
-@needs_cel
 async def test_names_of_kinds(filled):
     listed = await filled.good("api-resources --api-group=example.com --no-headers")
     assert listed.split() == ["widgets", "wg", "example.com/v1", "true", "Widget"]
@@ -254,7 +239,6 @@ async def test_names_of_kinds(filled):
     assert role["rules"] == [{"apiGroups": ["example.com"], "resources": ["widgets"], "verbs": ["get"]}]
 
 
-@needs_cel
 async def test_a_rule_that_does_not_compile_has_its_line(shell):
     shell.write("all.yaml", DEFINITION.replace("self.size", "self.sise"), text("a"))
     first, second = (await shell.bad("apply -f all.yaml")).split("\nError from server (NotFound): ")
@@ -275,7 +259,6 @@ async def test_aggregated_kinds_are_left_to_kubectl(shell):
         assert "the kinds of a.io/v1: use kubectl" in (await shell(line))[2]
 
 
-@needs_cel
 @pytest.mark.parametrize(
     ("code", "reason"), [(404, "Forbidden"), (429, "TooManyRequests"), (503, "Forbidden")]
 )

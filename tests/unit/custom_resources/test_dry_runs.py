@@ -4,7 +4,6 @@ import pytest
 
 from orchestra.base.errors import BadRequest, Forbidden, Invalid, NotFound
 from orchestra.pb import core, scheduling
-from tests.libraries import needs_cel
 from tests.unit.custom_resources.widgets import DEFINITION, define, text
 
 NAMESPACE = "{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {%s}}}\n"
@@ -27,7 +26,7 @@ spec:
 
 
 @pytest.mark.parametrize("verb", ["apply", "create", "apply --server-side"])
-@pytest.mark.parametrize("is_defined", [False, pytest.param(True, marks=needs_cel)])
+@pytest.mark.parametrize("is_defined", [False, True])
 async def test_a_file_with_all_that_its_objects_need_passes(shell, verb, is_defined):
     if is_defined:
         await define(shell.client)

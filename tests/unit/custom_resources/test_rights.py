@@ -7,7 +7,6 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Caller, Denied
 from orchestra.security.auth.model import Attributes
 from orchestra.store.objects import ObjectStore
-from tests.libraries import needs_cel
 from tests.unit.custom_resources.widgets import define
 
 
@@ -16,7 +15,6 @@ class WithoutRights(Caller):
         raise Denied(repr(asked))
 
 
-@needs_cel
 async def test_a_master_that_lags_checks_the_rights_all_the_same(world, client):
     await define(client)
     lagging = ObjectStore(world.store, clock=world.clock)

@@ -79,6 +79,7 @@ from orchestra_agent.network.load_balancer.election import Advertisement, Electi
 from tests.signing_requests import authority, signing_request, stub_request
 from tests.unit.fuzz import (
     backup_settings,
+    cel_expressions,
     compose_files,
     dns_messages,
     dns_settings,
@@ -433,6 +434,7 @@ TARGETS = {
         (loopback_files, [b'[130,[["a","b",7,1,{"80/TCP":18080},{"80/TCP":"why"}]]]']),
         (signing_requests, [base64.b64decode(signing_request("a").spec.request.split(b"-----")[2])]),
         (pod_certificates, [stub_request(), ssl.PEM_cert_to_DER_cert(authority(0))]),
+        (cel_expressions.cel_expressions, cel_expressions.EXPRESSIONS),
         (go_templates.go_templates, [text.encode() for text in go_templates.TEMPLATES]),
         (mesh_messages.mesh_members, mesh_messages.MEMBERS),
         (mesh_messages.mesh_probes, mesh_messages.PROBES),

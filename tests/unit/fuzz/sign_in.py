@@ -4,7 +4,6 @@ import base64
 import json
 import warnings
 from contextlib import suppress
-from functools import cache
 
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
@@ -51,12 +50,7 @@ _KEYS = signatures.parse_key_set(_KEY_SET)
 _HEADER, _PAYLOAD, _SIGNATURE = jwt.encode({"alg": "ES256", "kid": "k"}, _CLAIMS, _KEY).split(".")
 _TOKEN = signatures.parse_token(f"{_HEADER}.{_PAYLOAD}.{_SIGNATURE}")
 _APPENDED = {"groups": ["b"]}
-
-
-@cache
-def _mapper():
-    """Made at its first use, so that the other targets run without the library for CEL."""
-    return ClaimMapper(with_file_content(AuthenticationSettings(), _FILE).providers[0])
+_MAPPER = ClaimMapper(with_file_content(AuthenticationSettings(), _FILE).providers[0])
 
 
 def id_tokens(data):
@@ -74,7 +68,7 @@ def id_tokens(data):
             assert (token.header, token.claims) == (_TOKEN.header, _TOKEN.claims)
         try:
             signatures.format_time(signatures.check_standard_claims(token, ["a"], ALGORITHMS, 1e9))
-            user = _mapper().user_of(token.claims, CostBudget())
+            user = _MAPPER.user_of(token.claims, CostBudget())
         except (Unauthorized, OutOfBudget) as error:
             str(error).encode()
         else:

@@ -9,13 +9,10 @@ from orchestra.pb import raft_v1_pb2 as raft
 from orchestra.pb import store_v1_pb2 as store
 from orchestra.store.mvcc.snapshot import restore
 from orchestra.store.replication.network.encoding import decode
-from tests.libraries import needs_cel
 from tests.unit.fuzz.decoders import TARGETS
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=needs_cel if name == "id_tokens" else ()) for name in TARGETS]
-)
+@pytest.mark.parametrize("name", TARGETS)
 def test_changed_inputs_hold(name):
     (target, seeds), rng = TARGETS[name], random.Random(name)
     for seed in seeds:

@@ -18,7 +18,6 @@ from orchestra.objects.kinds import BY_NAME, EVENT, KINDS, POD, SERVICE_ACCOUNT
 from orchestra.objects.kinds.resources import view_named
 from orchestra.objects.manifests import load_documents
 from orchestra.pb import apiextensions, core, events
-from tests.libraries import needs_cel
 from tests.unit.objects.inert_kinds import PATH, decoded, manifest, manifests
 
 NOW_NS = 1_700_000_000 * 10**9
@@ -118,8 +117,8 @@ def test_defaults(kind, path, value):
         ("CustomResourceDefinition", "spec.names.plural", "gadgets", "must be spec.names.plural"),
         ("CustomResourceDefinition", "spec.versions.0.storage", False, "exactly one version"),
         ("CustomResourceDefinition", f"{FIELDS}.count.type", GONE, "[count].type: Required"),
-        pytest.param("CustomResourceDefinition", f"{FIELDS}.color.default", "blue", "Unsupported value", marks=needs_cel),
-        pytest.param("CustomResourceDefinition", f"{FIELDS}.count.default", "1", "must be of type integer", marks=needs_cel),
+        ("CustomResourceDefinition", f"{FIELDS}.color.default", "blue", "Unsupported value"),
+        ("CustomResourceDefinition", f"{FIELDS}.count.default", "1", "must be of type integer"),
         ("CustomResourceDefinition", f"{FIELDS}.count.$ref", "#/a", "$ref is not supported"),
         ("CustomResourceDefinition", f"{FIELDS}.open.not.type", "object", "to be structural"),
         ("CustomResourceDefinition", f"{FIELDS}.parts.items.required", GONE, "a default or be a required"),

@@ -9,7 +9,6 @@ from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.patches import merge_patch
-from tests.libraries import needs_cel
 
 CAMERA = {"name": "cam", "exactly": {"deviceClassName": "cameras"}}
 ALL: dict[str, dict[str, Any]] = {
@@ -142,13 +141,7 @@ EXPRESSION = "spec.selectors[0].cel.expression"
             "must be greater than zero",
         ),
         *(
-            pytest.param(
-                "devices",
-                {SPEC: {"selectors": [{"cel": {"expression": text}}]}},
-                EXPRESSION,
-                said,
-                marks=needs_cel,
-            )
+            ("devices", {SPEC: {"selectors": [{"cel": {"expression": text}}]}}, EXPRESSION, said)
             for text, said in (
                 ("device.drive == 'a'", "compilation failed: ERROR: <input>:1:7: undefined field 'drive'"),
                 ("device.driver", "must evaluate to bool or the unknown type, not string"),

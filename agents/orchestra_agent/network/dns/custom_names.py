@@ -6,14 +6,12 @@ the query, whereas the rules of the next shorter zone apply here.
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from functools import cache
 from ipaddress import ip_address
 from typing import Final
 
 from dnslib import QTYPE, RCODE
 
-from orchestra.base.log import get_logger
 from orchestra.objects.network.custom_dns import SettingsFile
 from orchestra.objects.network.custom_dns.reading import DnsSettings
 from orchestra.objects.network.custom_dns.rules import ROOT, Rewrite, Server, Template, ZoneRules, is_in
@@ -26,8 +24,6 @@ from orchestra_agent.network.dns.messages import (
     parse_name,
 )
 from orchestra_agent.network.dns.zone import alias_record, answer_outside_zone, answer_with_pointer
-
-log = get_logger("agent.dns")
 
 _GROUP: Final = re.compile(r"\{(\w+)\}")
 _NO_DATA: Final = DnsAnswer(RCODE.NOERROR, authoritative=True)
@@ -133,26 +129,14 @@ class CustomNames:
 
     def _search(self, pattern: str, name: str) -> dict[str, str] | None:
         """Returns the groups of a match, by number and by name."""
-        compiled = self._compile(pattern)
-        match = compiled and compiled.search(name)
-        if not match:
-            return None
-        numbered = {str(number): text or "" for number, text in enumerate((match[0], *match.groups()))}
-        return numbered | {group: text or "" for group, text in match.groupdict().items()}
+        return self._compile(pattern)(name)
 
 
-def _compile(pattern: str) -> re.Pattern[str] | None:
-    """Compiles with RE2, which takes linear time on any name that a pod sends, if this machine has it."""
-    with suppress(ImportError):
-        import re2
+def _compile(pattern: str) -> Callable[[str], dict[str, str] | None]:
+    # Most settings have no pattern, and save the memory of this import.
+    from orchestra.objects.cel.patterns import group_finder
 
-        compiled: re.Pattern[str] = re2.compile(pattern)
-        return compiled
-    try:
-        return re.compile(pattern)
-    except re.error as error:
-        log.warning("ignoring a pattern of the DNS settings that needs RE2", pattern=pattern, why=error)
-        return None
+    return group_finder(pattern)
 
 
 def _text(name: Name) -> str:

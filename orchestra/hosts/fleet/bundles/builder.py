@@ -25,7 +25,7 @@ from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.hosts.restic import locked_or_debians, locked_package, locked_restic
 from orchestra.images.workspace import BuildWorkspace, open_workspace
-from orchestra.locked import NEWEST_PYTHON_WITH_CEL, PYTHON_FILE, has_binary_builds, read_own
+from orchestra.locked import PYTHON_FILE, has_binary_builds, read_own
 from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, packages_for, python_version
 
 
@@ -211,5 +211,5 @@ def _pythons_to_copy(facts: MachineFacts, *, is_local: bool) -> list[tuple[str, 
     if is_local and not sys.base_prefix.startswith(f"{PARTS}/"):
         found.insert(0, (sys.executable, tuple(sys.version_info[:2])))
     suitable = [(path, version[:2]) for path, version in found if path and version >= OLDEST_PYTHON]
-    # But a host does not give up a downloaded Python, or CEL, unless it has to.
-    return sorted(suitable, key=lambda each: (not is_downloaded(each[0]), each[1] > NEWEST_PYTHON_WITH_CEL))
+    # But a host does not give up a downloaded Python unless it has to.
+    return sorted(suitable, key=lambda each: not is_downloaded(each[0]))

@@ -34,13 +34,7 @@ from orchestra.hosts.fleet.bundles.archives import (
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.source import ReleaseSource
 from orchestra.images.workspace import BuildWorkspace
-from orchestra.locked import (
-    EXPRESSION_LIBRARIES,
-    LIBRARIES_FILE,
-    NEWEST_PYTHON_WITH_CEL,
-    has_binary_builds,
-    rows,
-)
+from orchestra.locked import LIBRARIES_FILE, RE2, has_binary_builds, rows
 from orchestra.objects.findings.finding import abbreviate_names
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
@@ -48,8 +42,6 @@ _PIWHEELS: Final = "https://www.piwheels.org/simple"
 # checkers, and the files in which pip notes how a library was installed.
 _EXCLUDED: Final = re.compile(
     r"^/|(^|/)\.\./|\.(pyc|pyi|pyx|pxd|pxi|c|cpp|h)$|\.dist-info/(INSTALLER|REQUESTED|direct_url\.json)$"
-    # Orchestra evaluates CEL expressions with this library, but imports nothing from its 48 MB folder `ext`.
-    r"|^cel_expr_python/ext/"
 )
 
 
@@ -65,7 +57,10 @@ async def pack_libraries(
     Raises: OrchestraError, OSError.
     """
     pins = {row[0] for row in rows(source.text_of(LIBRARIES_FILE))}
-    found = await _find_libraries(_with_expression_libraries(source, pins), pins, platform, workspace)
+    is_re2_locked = any(pin.startswith(f"{RE2}==") for pin in pins)
+    if is_re2_locked and has_binary_builds(platform.arch, platform.libc, platform.libc_version):
+        source = replace(source, requirements=(*source.requirements, RE2))
+    found = await _find_libraries(source, pins, platform, workspace)
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
@@ -74,15 +69,6 @@ async def pack_libraries(
         await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
         workspace.add_to_cache(scratch_file, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive), not _unlocked(found, pins)
-
-
-def _with_expression_libraries(source: ReleaseSource, pins: Collection[str]) -> ReleaseSource:
-    """Adds the requirements that a release lacks if it was built on a 32-bit or musl system."""
-    locked = {pin.partition("==")[0] for pin in pins}
-    required = {Requirement(each).name for each in source.requirements}
-    marker = f"python_version <= '{format_version(NEWEST_PYTHON_WITH_CEL)}'"
-    added = [f"{name}; {marker}" for name in EXPRESSION_LIBRARIES if name in locked - required]
-    return replace(source, requirements=(*source.requirements, *added))
 
 
 async def _find_libraries(
@@ -94,11 +80,15 @@ async def _find_libraries(
         return installed
     if not pins:
         return await _downloaded(source, platform, (), workspace)
+    # A plain `pip install` leaves out RE2, and such an Orchestra can still install itself without an index.
+    are_installed_enough = set(missing) <= {RE2}
     try:
-        return await _downloaded(source, platform, sorted(pins), workspace, is_optional=not missing)
+        return await _downloaded(source, platform, sorted(pins), workspace, is_optional=are_installed_enough)
     except OrchestraError as error:
         why = "no package index answers" if isinstance(error, _UnreachableIndex) else "pip finds no others"
-    found = await _downloaded(source, platform, (), workspace) if missing else installed
+    found = installed if are_installed_enough else await _downloaded(source, platform, (), workspace)
+    if missing and are_installed_enough:
+        workspace.report(f"note: regular expressions will be slower without {RE2}, because {why}")
     if unlocked := _unlocked(found, pins):
         workspace.report(f"note: using untested versions of {abbreviate_names(unlocked)}, because {why}")
     return found
@@ -162,10 +152,7 @@ def _applicable(
     requirements: Iterable[str], platform: HostPlatform, extra: str = ""
 ) -> Iterator[Requirement]:
     """Yields the requirements whose environment marker holds on the host, with the marker removed."""
-    has_expressions = has_binary_builds(platform.arch, platform.libc, platform.libc_version)
     for each in map(Requirement, requirements):
-        if each.name in EXPRESSION_LIBRARIES and not has_expressions:
-            continue
         if each.marker is None or each.marker.evaluate({**platform.markers(), "extra": extra}):
             each.marker = None
             yield each

@@ -2,11 +2,17 @@
 
 import unicodedata
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
+from functools import cache, lru_cache
 from typing import Final, NamedTuple, TypeAlias
 
 _WORD: Final = frozenset("0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz")
+# No later character has an upper and a lower case.
+_LAST_CASED: Final = 0x1E943
+# A search reports its steps in portions of this size.
+_STEPS_PER_REPORT: Final = 1000
 
 
 class CharacterGroup(NamedTuple):
@@ -43,16 +49,35 @@ class Consume(NamedTuple):
     is_negated: bool = False
     ignores_case: bool = False
 
-    def accepts(self, character: str) -> bool:
-        spellings = [character]
-        if self.ignores_case:
-            others = character.lower(), character.upper(), character.casefold(), character.casefold().upper()
-            spellings += (each for each in others if len(each) == 1)
-        return any(group.has_any(spellings) for group in self.groups) != self.is_negated
+
+@lru_cache(4096)
+def _accepts(instruction: Consume, character: str) -> bool:
+    spellings = _cases().get(character.casefold(), character) if instruction.ignores_case else character
+    return any(group.has_any(spellings) for group in instruction.groups) != instruction.is_negated
+
+
+@cache
+def _cases() -> dict[str, str]:
+    """Returns the characters that differ only in case, such as "Σςσ", by their case-folded text."""
+    cases: defaultdict[str, str] = defaultdict(str)
+    for character in map(chr, range(_LAST_CASED + 1)):
+        if (folded := character.casefold()) != character:
+            cases[folded] += character
+    return {folded: others + folded if len(folded) == 1 else others for folded, others in cases.items()}
+
+
+class Mark(NamedTuple):
+    """Notes the position, at the start and at the end of a group that captures."""
+
+    # The group's number, and its name if it has one.
+    group_keys: tuple[str, ...]
 
 
 class Jump(NamedTuple):
-    """Continues at all of these distances from itself. So a part of a program can be copied anywhere."""
+    """Continues at all of these distances from itself, of which it prefers the first.
+
+    Distances let a part of a program be copied anywhere.
+    """
 
     offsets: tuple[int, ...]
 
@@ -84,32 +109,77 @@ class Anchor(Enum):
                 return (before in _WORD) == (after in _WORD)
 
 
-Instruction: TypeAlias = Consume | Jump | Anchor
+Instruction: TypeAlias = Consume | Jump | Anchor | Mark
+# The marks that a path has passed, as a linked list from the last: the mark, its position, and the earlier.
+_Marks: TypeAlias = "tuple[Mark, int, _Marks] | None"
 
 
-def search(program: Sequence[Instruction], text: str) -> bool:
-    """Whether a path leads through the program, from any position. No instruction runs twice at one."""
-    following: list[int] = []
-    before = ""
-    for position in range(len(text) + 1):
+class Match(NamedTuple):
+    start: int
+    end: int
+    marks: _Marks
+
+    def groups(self, text: str) -> dict[str, str]:
+        """Returns what each group that takes part in the match has captured last, by number and by name."""
+        positions: defaultdict[str, list[int]] = defaultdict(list)
+        marks = self.marks
+        while marks is not None:
+            mark, position, marks = marks
+            for key in mark.group_keys:
+                positions[key].append(position)
+        captured = {key: text[start:end] for key, (end, start, *_) in positions.items()}
+        return {"0": text[self.start : self.end], **captured}
+
+
+def search(
+    program: Sequence[Instruction],
+    text: str,
+    spend: Callable[[int], None] = lambda _: None,
+    *,
+    start: int = 0,
+    takes_any: bool = False,
+) -> Match | None:
+    """Returns the leftmost match from `start` on that Perl would prefer, or with `takes_any` the earliest.
+
+    No instruction runs twice at one position. `spend` is told how many have run, and may raise an exception.
+    """
+    is_anchored = bool(program) and program[0] is Anchor.TEXT_START
+    best = None
+    steps = 0
+    # The paths at this position, the preferred first. Each has its next instruction, its start and its marks.
+    paths: list[tuple[int, int, _Marks]] = []
+    for position in range(start, len(text) + 1):
+        if best is None and not (is_anchored and position):
+            paths.append((0, position, None))
+        if not paths or (best and takes_any):
+            break
         character = text[position : position + 1]
-        pending = [0, *following]
-        following = []
+        pending = paths[::-1]
+        paths = []
         seen = set()
         while pending:
-            index = pending.pop()
-            if index == len(program):
-                return True
+            index, path_start, marks = pending.pop()
             if index in seen:
                 continue
             seen.add(index)
+            if index == len(program):
+                # The pending paths are less preferred. Those in `paths` may still find a better match.
+                best = Match(path_start, position, marks)
+                break
             instruction = program[index]
-            if isinstance(instruction, Jump):
-                pending += (index + offset for offset in instruction.offsets)
-            elif isinstance(instruction, Anchor):
-                if instruction.holds(before, character):
-                    pending.append(index + 1)
-            elif character and instruction.accepts(character):
-                following.append(index + 1)
-        before = character
-    return False
+            if isinstance(instruction, Consume):
+                if character and _accepts(instruction, character):
+                    paths.append((index + 1, path_start, marks))
+            elif isinstance(instruction, Jump):
+                for offset in reversed(instruction.offsets):
+                    pending.append((index + offset, path_start, marks))
+            elif isinstance(instruction, Mark):
+                pending.append((index + 1, path_start, (instruction, position, marks)))
+            elif instruction.holds(text[position - 1] if position else "", character):
+                pending.append((index + 1, path_start, marks))
+        steps += len(seen)
+        if steps >= _STEPS_PER_REPORT:
+            spend(steps)
+            steps = 0
+    spend(steps)
+    return best

@@ -5,7 +5,7 @@ import sys
 from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.objects.cel.automata.program import Anchor, CharacterGroup, Consume, Instruction, Jump
+from orchestra.objects.cel.automata.program import Anchor, CharacterGroup, Consume, Instruction, Jump, Mark
 
 TOO_LARGE: Final = "pattern too large - compile failed"
 # The most repetitions that `{n,m}` may ask for, also as the product of nested ones.
@@ -14,9 +14,9 @@ _REPETITIONS_MAX: Final = 1000
 _DEPTH_MAX: Final = 100
 
 _NUMBER: Final = "0|[1-9][0-9]{0,8}"
-_REPETITION: Final = re.compile(rf"(?:([*+?])|\{{({_NUMBER})(,({_NUMBER})?)?\}})\??")
+_REPETITION: Final = re.compile(rf"(?:([*+?])|\{{({_NUMBER})(,({_NUMBER})?)?\}})(?P<lazy>\?)?")
 _GROUP_START: Final = re.compile(
-    r"\((?:\?P?<\w+>|\?(?P<on>[imsU]*)(?:-(?P<off>[imsU]+))?(?P<end>[:)])|(?!\?))"
+    r"\((?:\?P?<(?P<name>\w+)>|\?(?P<on>[imsU]*)(?:-(?P<off>[imsU]+))?(?P<end>[:)])|(?!\?))"
 )
 _QUOTATION: Final = re.compile(r"\\Q(.*?)(?:\\E|\Z)", re.DOTALL)
 _ANCHOR: Final = re.compile(r"\\[AzbB]|[$^]")
@@ -80,19 +80,26 @@ class _Term:
 @dataclass
 class _OpenGroup:
     flags: frozenset[str]
+    # It is None unless the group captures.
+    mark: Mark | None = None
     alternatives: list[list[_Term]] = field(default_factory=lambda: [[]])
 
 
-def translate(pattern: str, instructions_max: int) -> list[Instruction]:
-    """Returns the program of a pattern. Raises: InvalidPattern."""
-    return _Parser(pattern, instructions_max).parse()
+def translate(pattern: str, instructions_max: int, *, captures: bool = False) -> list[Instruction]:
+    """Returns the program of a pattern. Only with `captures` do its matches have groups.
+
+    Raises: InvalidPattern.
+    """
+    return _Parser(pattern, instructions_max, captures).parse()
 
 
 class _Parser:
-    def __init__(self, pattern: str, instructions_max: int) -> None:
+    def __init__(self, pattern: str, instructions_max: int, captures: bool) -> None:
         self._pattern = pattern
         self._position = 0
         self._instructions_left = instructions_max
+        self._captures = captures
+        self._capturing_groups = 0
         # The whole pattern, and the groups in it that are not closed yet.
         self._groups = [_OpenGroup(frozenset())]
 
@@ -173,11 +180,17 @@ class _Parser:
             self._groups[-1].flags = flags
         elif len(self._groups) > _DEPTH_MAX:
             raise InvalidPattern("expression nests too deeply")
+        elif self._captures and not start["end"]:
+            self._count(2)
+            self._capturing_groups += 1
+            keys = filter(None, (str(self._capturing_groups), start["name"]))
+            self._groups.append(_OpenGroup(flags, Mark(tuple(keys))))
         else:
             self._groups.append(_OpenGroup(flags))
 
     def _close_group(self) -> _Term:
-        alternatives = self._groups.pop().alternatives
+        group = self._groups.pop()
+        alternatives = group.alternatives
         *others, last = ([each for term in terms for each in term.program] for terms in alternatives)
         length = sum(len(each) + 2 for each in others) + len(last)
         program: list[Instruction] = []
@@ -185,7 +198,8 @@ class _Parser:
             program += [Jump((1, len(each) + 2)), *each]
             program.append(Jump((length - len(program),)))
         repetitions = max((term.repetitions for terms in alternatives for term in terms), default=1)
-        return _Term(program + last, repetitions)
+        marks = [group.mark] if group.mark else []
+        return _Term([*marks, *program, *last, *marks], repetitions)
 
     def _repeat(self, operator: re.Match[str]) -> None:
         least, most = _counts(operator)
@@ -197,18 +211,22 @@ class _Parser:
         term.repetitions *= max(copies, 1)
         if copies < least or term.repetitions > _REPETITIONS_MAX:
             raise InvalidPattern(f"invalid repetition size: {operator[0]}")
+        is_lazy = bool(operator["lazy"]) != ("U" in self._groups[-1].flags)
+
+        def choice(repeat: int, leave: int) -> Jump:
+            return Jump((leave, repeat) if is_lazy else (repeat, leave))
+
         body = term.program
         if most is None:
-            loop = [*body, Jump((1, -len(body)))]
-            tail = loop if least else [Jump((1, len(loop) + 1)), *loop]
-            required = max(least - 1, 0)
-            tails = 1
-        else:
-            tail = [Jump((1, len(body) + 1)), *body]
-            required = least
-            tails = most - least
-        self._count(max(len(body) * (required - 1) + len(tail) * tails, 0))
-        term.program = body * required + tail * tails
+            self._count(len(body) * max(least - 1, 0) + (1 if least else 2))
+            loop = [*body, choice(-len(body), 1)]
+            term.program = (body * (least - 1) if least else [choice(1, len(loop) + 1)]) + loop
+            return
+        self._count(max(len(body) * (most - 1) + most - least, 0))
+        term.program = body * least
+        # A path that leaves out one copy skips all later ones too, so that few paths are alive at a time.
+        for copies_left in range(most - least, 0, -1):
+            term.program += [choice(1, copies_left * (len(body) + 1)), *body]
 
     def _parse_class(self) -> None:
         """Parses what follows a `[`."""
@@ -251,7 +269,7 @@ class _Parser:
 
 def _counts(operator: re.Match[str]) -> tuple[int, int | None]:
     """Returns the least and the most repetitions that a match of _REPETITION allows. None is unlimited."""
-    symbol, least, comma, most = operator.groups()
+    symbol, least, comma, most, _ = operator.groups()
     if symbol:
         return {"*": (0, None), "+": (1, None), "?": (0, 1)}[symbol]
     if not comma:

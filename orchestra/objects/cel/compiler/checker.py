@@ -35,6 +35,8 @@ from orchestra.objects.cel.values import TypeValue, Uint
 # short chain of `.map(x, {x: x})` would be too costly to check, since each call doubles the size of the type.
 _TYPE_SIZE_MAX: Final = 256
 _STEPS_MAX: Final = 200_000
+# No declared name has more parts. Looking up every prefix of a long chain would take quadratic time.
+_NAME_PARTS_MAX: Final = 8
 
 _LITERAL_TYPES: Final = {
     bool: BOOL,
@@ -179,10 +181,10 @@ def _is_at_least_as_general(left: CelType, right: CelType) -> bool:
     )
 
 
-def _dotted_name(node: ExprNode) -> str:
-    """Returns the name `a.b.c` for a chain of field selections on an identifier, and otherwise ""."""
-    if node.kind == "select":
-        prefix = _dotted_name(node.args[0])
+def _dotted_name(node: ExprNode, parts_max: int = _NAME_PARTS_MAX) -> str:
+    """Returns the name `a.b.c` for a short chain of field selections on an identifier, and otherwise ""."""
+    if node.kind == "select" and parts_max > 1:
+        prefix = _dotted_name(node.args[0], parts_max - 1)
         return f"{prefix}.{node.name}" if prefix else ""
     return node.name if node.kind == "ident" else ""
 

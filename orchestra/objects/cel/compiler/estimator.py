@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import ceil
 from typing import Final
 
-from orchestra.objects.cel.compiler.tree import UNUSED_VARIABLE, ExprNode
+from orchestra.objects.cel.compiler.tree import OPTIONAL_TARGET, UNUSED_VARIABLE, ExprNode
 from orchestra.objects.cel.library.costs import (
     CHECK_COST,
     LIST_COST,
@@ -197,7 +197,7 @@ class _Estimator:
             # A fold with this placeholder as its loop variable does not loop. It only defines a variable
             # named `node.name` with the value `start`, and then evaluates `result`.
             self._locals = outer
-            if node.name == "@target":
+            if node.name == OPTIONAL_TARGET:
                 # For the macro `x.optMap(...)`, our parser stores x in the variable @target, which `result`
                 # reads twice. Kubernetes' parser inserts x itself in both places. To get the same cost, count
                 # x twice, and subtract the cost of the two reads of @target, which is 1 each.

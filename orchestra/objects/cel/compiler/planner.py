@@ -77,11 +77,13 @@ class _Planner:
         # The slot of each declared variable that the expression uses.
         self.variables: dict[str, int] = {}
         self.local_slot_count = 0
+        self._node_count = 0
         # The slots of the enclosing folds' variables, as negative indexes into `run.slots`. They come after
         # the slots of the declared variables, whose number is not known until the whole tree is compiled.
         self._scope: dict[str, int] = {}
 
     def plan(self, node: ExprNode) -> _Planned:
+        self._node_count += 1
         if node.kind == "const":
             return _constant(node.value)
         if node.kind == "ident":
@@ -142,10 +144,11 @@ class _Planner:
         if node.value == (UNUSED_VARIABLE,):
             fold_step = _binding_step(accumulator, planned_start.step, planned_result.step)
         else:
-            work = 1 + sum(1 for _ in update.walk()) // _NODES_PER_WORK
             # The update of `all` is `accumulator && predicate`, and that of `exists` has `||`.
             is_quantifier = update.is_call("_&&_") or update.is_call("_||_")
+            nodes_before = self._node_count
             body = self.plan(update.args[1] if is_quantifier else update)
+            work = 1 + (self._node_count - nodes_before) // _NODES_PER_WORK
             # The condition is charged, but never run. Only `all` and `exists` stop early, and
             # `_quantifier_step` does that itself.
             cost = self.plan(condition).cost + body.cost

@@ -17,6 +17,8 @@ ACCUMULATOR: Final = "@result"
 # The loop variable of a fold over an empty list. Macros such as `optMap` use such a fold only to define a
 # variable: the accumulator gets the variable's name and the value `start`, and then `result` is evaluated.
 UNUSED_VARIABLE: Final = "#unused"
+# The variable that holds the receiver of `optMap` or `optFlatMap`.
+OPTIONAL_TARGET: Final = "@target"
 
 
 @dataclass(slots=True, eq=False)

@@ -88,8 +88,8 @@ def _join(run: EvalRun, items: Sequence[Any], separator: str = "") -> str:
     return separator.join(items)
 
 
-def _prepare_search(run: EvalRun, text: str, source: str) -> patterns.Pattern:
-    """Compiles the pattern `source`, and charges the work of searching `text` once."""
+def _pattern(run: EvalRun, source: str) -> patterns.Pattern:
+    """Compiles the pattern `source`, and charges the fixed work of a search."""
     pattern: patterns.Pattern | None = run.patterns.get(source)
     if pattern is None:
         try:
@@ -98,18 +98,22 @@ def _prepare_search(run: EvalRun, text: str, source: str) -> patterns.Pattern:
             raise EvalError(str(error)) from None
         if len(run.patterns) < _PATTERNS_KEPT_MAX:
             run.patterns[source] = pattern
-    run.charge_work(8 + pattern.search_work(text))
+    run.charge_work(8)
     return pattern
 
 
+def _spend_on_search(run: EvalRun) -> patterns.Spend:
+    return lambda steps: run.charge_work(steps // patterns.STEPS_PER_WORK)
+
+
 def _matches(run: EvalRun, text: str, source: str) -> bool:
-    return _prepare_search(run, text, source).search(text)
+    return _pattern(run, source).search(text, _spend_on_search(run))
 
 
 def _find_all(run: EvalRun, text: str, source: str, limit: int = -1) -> list[str]:
-    pattern = _prepare_search(run, text, source)
+    found = _pattern(run, source).find_all(text, _spend_on_search(run))
     matches = []
-    for match in islice(pattern.find_all(text), None if limit < 0 else min(limit, len(text) + 1)):
+    for match in islice(found, None if limit < 0 else min(limit, len(text) + 1)):
         # Finding one match may scan the rest of the text. 1024 characters are one unit of work.
         run.charge_work(8 + (len(text) >> 10))
         matches.append(match)

@@ -10,7 +10,6 @@ from collections.abc import Iterable
 from typing import Final, TypeAlias
 
 from orchestra.base.offloading import yield_to_loop_thread
-from orchestra.objects.cel_packages import missing_cel_packages
 from orchestra.objects.schemas.checks.costs import check_rules
 from orchestra.objects.schemas.checks.defaults import check_defaults
 from orchestra.objects.schemas.checks.structure import check_structure, is_installed
@@ -59,11 +58,9 @@ def check_schemas(errors: FieldErrors, versions: Iterable[Version], stored: Iter
             if is_structural:
                 root = compile_node(props)
                 roots.append(root)
-                # The CLI also runs this code, to check a manifest before sending it. It skips compiling CEL
-                # rules (`errors.compiles` is false), and may lack the packages for CEL and RE2. The server
-                # later runs the checks that the CLI has skipped.
-                has_cel_rules = root.has_rules
-                if not has_cel_rules or (errors.compiles and not missing_cel_packages()):
+                # The CLI also runs this code, to check a manifest before sending it. It leaves CEL rules to
+                # the server (`errors.compiles` is false), and patterns too unless it has RE2.
+                if errors.compiles or not root.has_rules:
                     _check_defaults_and_rules(errors, root, schema_path, budget)
                 _check_selectable_fields(errors, version, root, f"{path}.selectableFields")
         except TooManySteps:

@@ -6,10 +6,7 @@ import pytest
 import yaml
 
 from orchestra.pb import core
-from tests.libraries import needs_cel
 from tests.unit.api.rest.custom.widgets import MERGE, good
-
-pytestmark = needs_cel
 
 DATA = yaml.safe_load((Path(__file__).parents[3] / "testdata/mutating_policies.yaml").read_text("utf-8"))
 API_VERSION = "admissionregistration.k8s.io/v1"

@@ -6,8 +6,8 @@ import pytest
 
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
-from orchestra.objects.cel.patterns import PatternError, compile_pattern
-from tests.libraries import needs_cel, without_cel_libraries
+from orchestra.objects.cel.patterns import PatternError, compile_pattern, group_finder
+from tests.libraries import without_re2
 
 TOKENS = r"""
     a a b b A 1 - . . é É ^ $ ( ( ( ) ) ) | | * + ? *? {2} {0} {1,} {0,2} {2,1} {01} {,1} {40} {1001} { } [ [^ ] ]
@@ -18,6 +18,7 @@ TOKENS = r"""
 """
 # RE2 also tries \B between the bytes of a character, which Go does not. So it gets only ASCII.
 ALPHABET = "aabbAB1-. \n_éÉ"
+FORMS = "{}{} {}{}{} ({}|{}) ({})* ({})+ (?:{})? ({})*? ({})?? ({}){{0,2}} (?:{}){{1,3}}? ({}){{2,}} (?U:{})"
 
 
 def outcome(pattern: str, texts: list[str]) -> list[bool] | None:
@@ -28,7 +29,6 @@ def outcome(pattern: str, texts: list[str]) -> list[bool] | None:
     return [compiled.search(text) for text in texts if text.isascii() or r"\B" not in pattern]
 
 
-@needs_cel
 def test_random_patterns_get_the_verdicts_of_re2() -> None:
     rng = random.Random(1)
     tokens = TOKENS.split()
@@ -40,7 +40,7 @@ def test_random_patterns_get_the_verdicts_of_re2() -> None:
     ]
     expected = {pattern: outcome(pattern, texts) for pattern in tried}
     assert sum(bool(each and any(each) and not all(each)) for each in expected.values()) > 150
-    with without_cel_libraries():
+    with without_re2():
         assert [pattern for pattern in tried if outcome(pattern, texts) != expected[pattern]] == []
 
 
@@ -56,20 +56,57 @@ def test_random_patterns_get_the_verdicts_of_re2() -> None:
     ids=["open", "nested", "deep", "large", "script"],
 )
 def test_refusals(pattern: str, message: str) -> None:
-    with without_cel_libraries(), pytest.raises(patterns.PatternError) as refused:
+    with without_re2(), pytest.raises(patterns.PatternError) as refused:
         compile_pattern(pattern)
     assert message in str(refused.value)
 
 
 def test_a_search_does_not_backtrack_and_is_charged_for_its_slowness() -> None:
     text = "a" * 5000 + "!"
-    with without_cel_libraries():
-        compiled = compile_pattern("^(a+)+$")
-        assert not compiled.search(text)
-    assert compiled.search_work(text) > len(text)
+    steps: list[int] = []
+    with without_re2():
+        assert not compile_pattern("^(a+)+$").search(text, steps.append)
+    assert len(text) < sum(steps) // patterns.STEPS_PER_WORK < 10 * len(text)
 
 
-def test_an_expression_is_refused_with_the_names_of_the_libraries() -> None:
-    message = "this master cannot compile CEL, because it lacks cel-expr-python and google-re2"
-    with without_cel_libraries(), pytest.raises(cel.CompileError, match=message):
-        cel.Environment({}).compile("true")
+def test_random_matches_and_groups_are_those_of_re2() -> None:
+    rng = random.Random(2)
+
+    def invented(depth: int) -> str:
+        if not depth:
+            return rng.choice(["a", "b", ".", "", "[ab]", "^", "$", r"\b", "(?i:É)"])
+        return rng.choice(FORMS.split()).format(*(invented(rng.randrange(depth)) for _ in range(3)))
+
+    tried = [(f"(?P<n>{invented(3)})", "".join(rng.choices("aabb é", k=6))) for _ in range(1000)]
+
+    def found() -> list[object]:
+        return [
+            (pattern, text, list(compile_pattern(pattern).find_all(text)), group_finder(pattern)(text))
+            for pattern, text in tried
+        ]
+
+    expected = found()
+    with without_re2():
+        assert found() == expected
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "'a1b22'.findAll('[0-9]+') == ['1', '22'] && 'abc'.find('b|bc') == 'b' && 'ab'.findAll('a*') == ['a', '']",
+        "'σ'.matches('(?i)ς') && 'k'.matches('(?i)\\u212a') && !'ı'.matches('(?i)i')",
+        # The worst case of these searches is beyond the limit on work.
+        "names.all(name, name.matches('^[a-z]([-a-z0-9]{0,251}[a-z0-9])?$'))",
+    ],
+)
+def test_cel_has_its_functions(expression: str) -> None:
+    with without_re2():
+        program = cel.Environment({"names": cel.DYN}).compile(expression)
+        assert program.evaluate({"names": ["a" * 60] * 200}) is True
+
+
+@pytest.mark.parametrize("expression", ["text.matches('(.*a){900}b')", "text.findAll('a*b|a')"])
+def test_a_slow_search_ends_with_the_budget(expression: str) -> None:
+    program = cel.Environment({"text": cel.STRING}).compile(expression)
+    with without_re2(), pytest.raises(cel.OutOfBudget):
+        program.evaluate({"text": "a" * 1000}, cel.CostBudget(cel.QUICK_COST))

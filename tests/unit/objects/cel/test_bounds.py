@@ -8,9 +8,8 @@ import pytest
 
 from orchestra.objects import cel
 from orchestra.objects.cel import patterns
-from orchestra.objects.cel.compiler import chains, parser
+from orchestra.objects.cel.compiler import parser
 from orchestra.objects.cel.library import FUNCTIONS
-from tests.libraries import needs_cel
 
 ENVIRONMENT = cel.Environment(
     dict.fromkeys(("text", "items", "entries"), cel.DYN), extensions=~cel.Extension.NONE
@@ -25,7 +24,6 @@ def doubled(start: str, step: str) -> str:
 TREE = doubled("dyn([])", "dyn([x, x, x, x])")
 
 
-@needs_cel
 @pytest.mark.parametrize(
     "expression",
     [
@@ -52,7 +50,6 @@ def test_a_blow_up_ends_with_the_budget(expression: str) -> None:
     assert budget.cost_left < 0
 
 
-@needs_cel
 def test_one_expression_has_a_limit_below_the_budget() -> None:
     budget = cel.CostBudget()
     with pytest.raises(cel.CostLimitExceeded, match="operation cancelled: actual cost limit exceeded"):
@@ -60,7 +57,6 @@ def test_one_expression_has_a_limit_below_the_budget() -> None:
     assert budget.cost_left == cel.REQUEST_COST_MAX - cel.CALL_COST_MAX - 1
 
 
-@needs_cel
 def test_evaluations_share_a_budget() -> None:
     # Each round costs 5: the loop's condition 2, its result so far 1, the variable 1 and the comparison 1.
     program, budget = ENVIRONMENT.compile("items.all(a, a >= 0)"), cel.CostBudget(12_000)
@@ -72,7 +68,6 @@ def test_evaluations_share_a_budget() -> None:
         program.evaluate(VALUES, budget)
 
 
-@needs_cel
 def test_a_deep_value_is_an_error() -> None:
     deep: list[Any] = []
     for _ in range(5000):
@@ -81,15 +76,16 @@ def test_a_deep_value_is_an_error() -> None:
         ENVIRONMENT.compile("items == items").evaluate({"items": deep})
 
 
-@needs_cel
 @pytest.mark.parametrize(
     ("expression", "message"),
     [
         ("1" + " " * 100_000, "size exceeds limit"),
-        ("(" * 40_000 + ")" * 40_000, "32 levels of brackets"),
-        ("1" + " + 1" * 101, "100 levels in all"),
-        ("1" + " + 1" * 20_000, "32 levels of brackets"),
-        ("(" * 8 + "1" + (")" + "+1" * 20) * 8, "32 levels of brackets"),
+        ("(" * 40_000 + ")" * 40_000, "may have 250 levels"),
+        ("1" + " + 1" * 251, "may have 250 levels"),
+        ("1" + " + 1" * 20_000, "may have 5000 operators"),
+        ("(" * 8 + "1" + (")" + "+1" * 40) * 8, "may have 250 levels"),
+        ("1" * 100_000, "invalid int literal"),
+        ("'" + "\\'" * 49_000, "token recognition error"),
         ("[" + "1," * 5001 + "]", "may have 5000 operators"),
         (doubled("1", "{x: x}"), "its types are too large"),
         ("@" * 50_000, "Syntax error"),
@@ -103,32 +99,50 @@ def test_a_huge_expression_gets_a_short_refusal(expression: str, message: str) -
     assert len(str(refused.value)) < 5000
 
 
-@needs_cel
 def test_long_chains_and_lists_are_taken() -> None:
     assert ENVIRONMENT.compile(" || ".join(f"items[7] == {n}" for n in range(300))).evaluate(VALUES)
     assert ENVIRONMENT.compile(f"'999' in {list(VALUES['entries'])}").evaluate({})
 
 
-@needs_cel
 @pytest.mark.parametrize(
     ("expression", "value"),
     [
-        ("100" + " - 1" * 99, 1),
+        ("251" + " - 1" * 250, 1),
         ("'é'" + " + '+ // )' // a + b\n" * 60, "é" + "+ // )" * 60),
         ("-'a'" + ".replace('a', 'b')" * 60 + ".size()", -1),
         ("[7].map(x, " + "".join(f"x == {n} ? {n * n} : " for n in range(70, 0, -1)) + "0)[0]", 49),
     ],
     ids=["sum", "texts", "calls", "conditions"],
 )
-def test_a_chain_may_be_longer_than_the_library_takes(expression: str, value: object) -> None:
+def test_a_long_chain_has_its_value(expression: str, value: object) -> None:
     assert ENVIRONMENT.compile(expression).evaluate({}) == value
 
 
-@needs_cel
 @pytest.mark.parametrize(("wrong", "message"), [("nope", "2:5: undeclared"), ("1 1", "2:7: Syntax error")])
 def test_a_mistake_in_a_long_chain_has_its_place(wrong: str, message: str) -> None:
     with pytest.raises(cel.CompileError, match=message):
         ENVIRONMENT.compile("false ? 0 : " * 40 + f"\n1 + {wrong}" + " + 1" * 40)
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "({})",
+        "[{}]",
+        "{{1: {}}}[1]",
+        "dyn({})",
+        "!({})",
+        "true && ({})",
+        "false ? true : {}",
+        "items.exists(x, {})",
+    ],
+)
+def test_every_stage_takes_the_deepest_expression_that_parses(form: str) -> None:
+    expression = "true"
+    with pytest.raises(cel.CompileError, match="may have 250 levels"):  # noqa: PT012
+        while parser.parse(form.format(expression)):
+            expression = form.format(expression)
+    assert ENVIRONMENT.compile(expression).evaluate(VALUES) is not None
 
 
 ATOMS = [
@@ -196,7 +210,6 @@ def invented(chance: random.Random, depth: int) -> str:
     )
 
 
-@needs_cel
 @pytest.mark.parametrize("seed", range(4))
 def test_any_function_takes_any_values(seed: int) -> None:
     chance, values = random.Random(seed), {"text": "half of a pair: \ud800"}
@@ -206,7 +219,6 @@ def test_any_function_takes_any_values(seed: int) -> None:
             program.evaluate(values)
 
 
-@needs_cel
 def test_any_text_compiles_or_is_refused() -> None:
     chance, compiled = random.Random(0), 0
     for _ in range(1000):
@@ -217,34 +229,6 @@ def test_any_text_compiles_or_is_refused() -> None:
             compiled += 1
             program.evaluate(VALUES)
     assert compiled > 0
-
-
-@needs_cel
-def test_pieces_make_the_tree_of_the_whole(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chains, "_LINKS_PER_PIECE", 1)
-    chance = random.Random(0)
-    atoms = [*ATOMS, "1e-3", ".5", "-1.5", "r'\\'", "'''a'+\n'''", "'\\'+'", "index", ".text", "0x1e"]
-    forms = [*FORMS[:25], "({})", "{} ? {} : {} ? {} : {}", "{{{} ? {} : {} ? {} : {}: {}}}", "{} // +\n"]
-
-    def text_of(depth: int) -> str:
-        if not depth:
-            return chance.choice(atoms)
-        return chance.choice(forms).format(*(text_of(chance.randrange(depth)) for _ in range(6)))
-
-    def shape(text: str, spans: list[chains.Span]) -> list[object]:
-        tree = parser._Reader(text, spans).read((0, len(text)), 0)
-        return [(each.kind, each.name, each.value, len(each.args)) for each in tree.walk()]
-
-    cut = 0
-    for text in (text_of(4) for _ in range(1000)):
-        try:
-            whole = shape(text, [])
-        except cel.CompileError:
-            continue
-        spans = list(chains.find_pieces(text))
-        cut += bool(spans)
-        assert shape(text, spans) == whole, text
-    assert cut > 200
 
 
 def test_a_pattern_that_backtracks_elsewhere_is_linear() -> None:

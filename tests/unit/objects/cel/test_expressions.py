@@ -10,9 +10,6 @@ import yaml
 
 from orchestra.objects import cel
 from orchestra.security.access.oidc.claims import CLAIMS_ENVIRONMENT
-from tests.libraries import needs_cel
-
-pytestmark = needs_cel
 
 DATA = Path(__file__).resolve().parents[3] / "testdata/cel"
 SELF = yaml.safe_load((DATA / "self.yaml").read_text(encoding="utf-8"))

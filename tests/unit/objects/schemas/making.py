@@ -2,12 +2,10 @@
 
 from pathlib import Path
 
-import pytest
 import yaml
 
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.schemas import CustomSchema
-from tests.libraries import needs_cel
 from tests.unit.objects.custom.samples import crd, version
 
 TEXT = {"type": "string"}
@@ -17,13 +15,6 @@ def table(name):
     return yaml.load(
         (Path(__file__).parents[3] / "testdata" / "schemas" / name).read_bytes(), yaml.CSafeLoader
     )
-
-
-def cases(rows):
-    """Returns a table's rows for `parametrize`. A row with CEL rules gets the mark `needs_cel`."""
-    return [
-        pytest.param(row, marks=needs_cel if "x-kubernetes-validations" in str(row) else ()) for row in rows
-    ]
 
 
 def having(**properties):

@@ -7,8 +7,7 @@ import pytest
 
 from orchestra.objects.generic.validation import validate_create, validate_update, warnings_of
 from orchestra.objects.inline_validation import TooSlowForInline, run_inline
-from tests.libraries import needs_cel
-from tests.unit.objects.schemas.making import TEXT, cases, definition_of, having, list_of, ruled, table
+from tests.unit.objects.schemas.making import TEXT, definition_of, having, list_of, ruled, table
 
 START = r"spec\.versions\[0\](\.schema\.openAPIV3Schema)?"
 
@@ -17,7 +16,7 @@ def said(violations):
     return sorted(re.sub(START, "", f"{one.path}: {one.message}") for one in violations)
 
 
-@pytest.mark.parametrize("row", cases(table("definitions.yaml")), ids=lambda row: json.dumps(row)[:70])
+@pytest.mark.parametrize("row", table("definitions.yaml"), ids=lambda row: json.dumps(row)[:70])
 def test_the_verdicts_are_those_of_kubernetes(row):
     made = definition_of(row.get("root") or having(spec=row["field"]), **row.get("version", {}))
     assert said(validate_create(made)) == sorted(row.get("said", []))
@@ -70,7 +69,6 @@ def test_a_default_that_comes_as_protobuf_must_be_json_of_bounded_depth(raw):
     assert "must be JSON with at most 64 levels" in str(*validate_create(made))
 
 
-@needs_cel
 def test_endless_rules_are_refused():
     rules = [f"self != '{'a' * 90_000}{number}'" for number in range(30)]
     [violation] = validate_create(definition_of(having(spec=list_of(ruled(TEXT, *rules)))))

@@ -12,8 +12,7 @@ from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.schemas.faults import FAULTS_MAX
 from orchestra.objects.schemas.field_paths import resolve_field_path
 from orchestra.objects.schemas.formats import format_check
-from tests.libraries import needs_cel
-from tests.unit.objects.schemas.making import TEXT, cases, having, list_of, ruled, schema_of, table
+from tests.unit.objects.schemas.making import TEXT, having, list_of, ruled, schema_of, table
 
 TABLE = table("objects.yaml")
 # These formats look for a part of a text.
@@ -29,7 +28,7 @@ def written(schema, case):
     return obj.get("spec"), schema.validate(obj, old, warnings=warned), sorted(warned)
 
 
-@pytest.mark.parametrize("row", cases(TABLE), ids=lambda row: json.dumps(row["schema"])[:60])
+@pytest.mark.parametrize("row", TABLE, ids=lambda row: json.dumps(row["schema"])[:60])
 def test_the_answers_are_those_of_kubernetes(row):
     schema = schema_of(having(spec=row["schema"]))
     for case in row["cases"]:
@@ -61,7 +60,6 @@ def test_malformed_metadata_of_an_embedded_resource_is_reported_after_many_unkno
     assert (last.field, last.reason) == ("spec.metadata.labels", "FieldValueTypeInvalid")
 
 
-@needs_cel
 def test_a_write_of_the_status_checks_the_status_and_all_rules():
     root = ruled(
         having(spec=NUMBER | {"maximum": 1}, status=NUMBER | {"minimum": 0}), "self.status <= self.spec"
@@ -136,7 +134,6 @@ def test_large_sets_and_enums_need_no_thread():
     assert unsupported.message.endswith('"name-99", …')
 
 
-@needs_cel
 def test_a_costly_rule_needs_time_and_then_meets_the_limit_of_kubernetes():
     schema = schema_of(having(spec=ruled(list_of(NUMBER), "self.all(a, self.all(b, a == b))", "false")))
     with pytest.raises(TooSlowForInline):
@@ -184,7 +181,6 @@ def test_any_text_is_checked_by_a_format_and_as_a_path(text):
     assert (steps, node) == ((), SCHEMAS[0].root)
 
 
-@needs_cel
 def test_a_message_expression_that_gives_null_falls_back_to_the_message():
     rule = {"rule": "false", "message": "is wrong", "messageExpression": "self[0]"}
     names = list_of({**TEXT, "nullable": True}, **{"x-kubernetes-validations": [rule]})
@@ -192,7 +188,6 @@ def test_a_message_expression_that_gives_null_falls_back_to_the_message():
     assert str(violation).endswith(": is wrong")
 
 
-@needs_cel
 def test_a_message_expression_gets_old_self_if_another_rule_uses_it():
     rules = [{"rule": "self != oldSelf"}, {"rule": "false", "messageExpression": "'was ' + oldSelf"}]
     schema = schema_of(having(name={**TEXT, "x-kubernetes-validations": rules}))

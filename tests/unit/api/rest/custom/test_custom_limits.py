@@ -11,7 +11,6 @@ from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.inline_validation import TooSlowForInline, run_inline
 from orchestra.objects.schemas.nodes import compile_node
-from tests.libraries import needs_cel
 from tests.unit.api.rest.custom.widgets import APPLY, MERGE, good, path, widget
 from tests.unit.objects.custom.samples import crd, custom, definition, manifest, version
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, ruled, schema_of
@@ -61,7 +60,6 @@ def test_versions_are_limited():
     assert str(violation) == "spec.versions: Too many: 101: must have at most 100 items"
 
 
-@needs_cel
 def test_too_many_rules_are_refused_before_the_first_is_compiled():
     rule = f"self != '{'a' * 50_000}'"
     made = definition_of(having(**{f"a{n}": ruled({**TEXT, "maxLength": n}, rule) for n in range(20)}))
@@ -70,13 +68,11 @@ def test_too_many_rules_are_refused_before_the_first_is_compiled():
     assert not any(each.compiled_rules for each in root.properties.values())
 
 
-@needs_cel
 def test_the_patterns_of_rules_count_as_steps():
     made = definition_of(having(a=ruled(TEXT, *large_rules(100))))
     assert "takes more than 4000000 steps" in str(*validate_create(made))
 
 
-@needs_cel
 async def test_the_patterns_of_a_policy_are_limited_together(rest):
     rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}
     spec = {

@@ -17,7 +17,6 @@ from orchestra.store.objects.admission.webhooks.hooks import Hook
 from scripts.cost_fuzzer.extensions import EXTENSIONS, GROUP
 from scripts.cost_fuzzer.items import MESSAGES
 from scripts.cost_fuzzer.sending import Sent
-from tests.libraries import needs_cel
 from tests.unit.api.rest.custom.widgets import MERGE, good
 
 KEPT = (
@@ -73,7 +72,6 @@ async def use_admission(rest, number: int) -> None:
         await good(rest, "DELETE", each.path)
 
 
-@needs_cel
 @pytest.mark.usefixtures("without_collector")
 @pytest.mark.parametrize("use", [use_a_definition, use_admission])
 async def test_what_is_deleted_is_freed(rest, use):

@@ -12,7 +12,6 @@ from orchestra.objects.policies.flow_defaults import (
     DEFAULT_FLOW_SCHEMAS,
     DEFAULT_PRIORITY_LEVELS,
 )
-from tests.libraries import needs_cel
 from tests.unit.store.objects.admission.test_policies import policy
 
 
@@ -66,7 +65,6 @@ async def test_a_schema_dangles_while_its_level_is_missing(world):
     assert former.metadata.name not in found
 
 
-@needs_cel
 async def test_each_generation_of_a_policy_is_type_checked(world):
     stored = await world.objects.create(policy("object.dta.a == 'b'"))
     for generation, warnings in ((1, 1), (2, 0)):

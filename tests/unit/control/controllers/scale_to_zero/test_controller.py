@@ -24,7 +24,6 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.events import BURST, EventRecorder
 from orchestra.store.objects.options import WriteOptions
 from tests.aggregated_server import NAME, Things, api_service
-from tests.libraries import needs_cel
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
 
 WEB = "default/web"
@@ -386,7 +385,6 @@ async def test_an_api_is_unavailable_only_if_its_server_fails_to_wake(world: Wor
     await world.until(API_SERVICE, "", NAME, lambda found: not is_available(found))
 
 
-@needs_cel
 async def test_a_refused_sleep_is_reported_and_not_repeated_at_once(world: World, agents) -> None:
     rule = {
         "operations": ["UPDATE"],

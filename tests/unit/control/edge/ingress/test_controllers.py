@@ -19,7 +19,6 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.store.objects.authors import Author, writing_as
-from tests.libraries import needs_cel
 from tests.unit.control.edge.ingress.passwords import password_secret
 from tests.unit.control.edge.ingress.translating import global_settings
 from tests.unit.control.edge.leader import ingress, leading, service
@@ -244,7 +243,6 @@ def test_a_node_cannot_ask_for_the_keys():
     assert "cannot give itself" in refusal_reason(register, is_restricted=True)
 
 
-@needs_cel
 async def test_the_policy_of_the_manual_keeps_a_tenant_to_its_hosts(leader):
     manual = (Path(__file__).parents[5] / "docs/how-to/ingress.md").read_text()
     policy = next(block for block in manual.split("```") if "kind: ValidatingAdmissionPolicy" in block)

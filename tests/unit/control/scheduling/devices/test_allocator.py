@@ -19,7 +19,6 @@ from orchestra.objects.devices.selectors import compile_selector
 from orchestra.objects.devices.taints import eviction_time
 from orchestra.objects.generic.validation import validate_create
 from orchestra.pb import core, resource
-from tests.libraries import needs_cel
 from tests.unit.control.node_autoscaler import test_plan as autoscaler
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
@@ -84,9 +83,7 @@ FOUR = slice_of("a1", device("w", bus=1), device("x", bus=2), device("y", bus=2)
         (claim("c", option(33)), [], "number of requested devices 33 exceeds the claim limit of 32"),
         (claim("c", option(None)), [], "w x y z"),
         (claim("c", option(None)), [holding("o", "z")], "too few free devices for request r0"),
-        pytest.param(
-            claim("c", option(None, "false")), [], "no matching device for request r0", marks=needs_cel
-        ),
+        (claim("c", option(None, "false")), [], "no matching device for request r0"),
         (claim("c", [option(5), option(3), option(1)]), [], "w x y"),
         (claim("c", [option(3), option(1)], option(2)), [], "w x y"),
         (claim("c", option(2), constraints=SAME_BUS), [], "x y"),
@@ -94,24 +91,18 @@ FOUR = slice_of("a1", device("w", bus=1), device("x", bus=2), device("y", bus=2)
         (claim("c", option(), option(2), constraints=[{**SAME_BUS[0], "requests": ["r1"]}]), [], "w x y"),
         (claim("c", option(3), constraints=SAME_BUS), [], ""),
         (claim("c", option(3), constraints=[{"distinctAttribute": f"{DRIVER}/bus"}]), [], ""),
-        pytest.param(
-            [claim("c", option()), claim("d", option(1, f"{OF_DRIVER}.?bus == optional.of(1)"))],
-            [],
-            "x w",
-            marks=needs_cel,
-        ),
+        ([claim("c", option()), claim("d", option(1, f"{OF_DRIVER}.?bus == optional.of(1)"))], [], "x w"),
         (claim("c", option(deviceClassName="nic")), [], "request r0: device class nic does not exist"),
         (claim("c", option(2)), [taint_rule("NoSchedule", device="w")], "x y"),
         (claim("c", option(2)), [taint_rule("None")], "w x"),
         (claim("c"), [taint_rule("NoExecute")], "untolerated device taint for request r0"),
         (claim("c", option(tolerations=[{"operator": "Exists"}])), [taint_rule("NoExecute")], "w"),
         # The device z has no bus. That is an error only for a request that gets as far as z.
-        pytest.param(claim("c", option(2, f"{OF_DRIVER}.bus == 2")), [], "x y", marks=needs_cel),
-        pytest.param(
+        (claim("c", option(2, f"{OF_DRIVER}.bus == 2")), [], "x y"),
+        (
             claim("c", option(3, f"{OF_DRIVER}.bus == 2")),
             [],
             "request r0: selector #0: CEL runtime error: no such key: bus",
-            marks=needs_cel,
         ),
     ],
 )
@@ -119,7 +110,6 @@ def test_a_claim_gets_the_first_devices_that_satisfy_it(wanted, others, expected
     assert outcome(wanted, FOUR, *others) == expected
 
 
-@needs_cel
 @pytest.mark.parametrize(
     "expression",
     [
@@ -243,7 +233,6 @@ def test_the_scheduler_can_pause_between_the_compilations_of_selectors() -> None
         assert compile_selector.cache_info().currsize == compiled
 
 
-@needs_cel
 def test_a_costly_selector_is_an_error() -> None:
     digits = str(list(range(10)))
     costly = "".join(f"{digits}.all({name}, " for name in "abcde") + "true)))))"

@@ -5,7 +5,6 @@ import random
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from tests.libraries import needs_cel
 from tests.unit.control.scheduling.devices.making import DRIVER, claim, device, option, slice_of
 from tests.unit.control.scheduling.devices.test_allocator import OF_DRIVER, holding, needs_of
 
@@ -79,7 +78,6 @@ def assignment_in(allocation) -> Assignment:
     return tuple(chosen)
 
 
-@needs_cel
 def test_the_search_agrees_with_trying_every_assignment() -> None:
     rng = random.Random(1)
     verdicts = []

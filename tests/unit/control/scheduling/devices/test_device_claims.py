@@ -22,7 +22,6 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.worker_pool import sleep_with_replacement
-from tests.libraries import needs_cel
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,
@@ -245,7 +244,6 @@ async def test_a_volume_moves_only_to_a_node_with_devices_for_its_pods(cluster: 
     assert cluster.scheduler.why_unplaced(*arguments) == ""
 
 
-@needs_cel
 async def test_pods_with_hopeless_searches_take_turns(cluster: Cluster) -> None:
     def searches() -> int:
         return sum("timed out" in message for _, _, message in cluster.events.events)
@@ -267,7 +265,6 @@ async def test_pods_with_hopeless_searches_take_turns(cluster: Cluster) -> None:
     assert searches() >= before + 3
 
 
-@needs_cel
 async def test_a_flood_of_hopeless_pods_does_not_hold_up_the_pods_behind_it() -> None:
     cluster = await new_cluster()
     await cluster.create(slice_of("a", *(device(f"d{index}", bus=index % 11) for index in range(48))))

@@ -5,7 +5,6 @@ import pytest
 from orchestra.objects.devices.capacity import share_of
 from orchestra.objects.validation.device_features import slice_warnings
 from orchestra.pb import resource
-from tests.libraries import needs_cel
 from tests.unit.control.scheduling.devices.making import DRIVER, claim, device, option, slice_of
 from tests.unit.control.scheduling.devices.test_allocator import holding, needs_of, outcome
 
@@ -85,7 +84,7 @@ def test_a_policy_rounds_a_request_up(policy, wanted: str, expected: str | None)
         (claim("c", part("1", count=2)), [], "too few devices for request r0"),
         # An earlier release has allocated the whole device.
         (claim("c", part("1")), [holding("o", "d")], "too few free devices for request r0"),
-        pytest.param(claim("c", option(1, "device.allowMultipleAllocations")), [], "d", marks=needs_cel),
+        (claim("c", option(1, "device.allowMultipleAllocations")), [], "d"),
     ],
 )
 def test_claims_share_a_device_up_to_its_capacity(wanted, others, expected: str) -> None:

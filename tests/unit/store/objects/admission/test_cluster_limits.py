@@ -13,7 +13,6 @@ from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.plugins.cluster_limits import LIMITS, ClusterLimit
 from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.growing import base_object, grow
-from tests.libraries import needs_cel
 from tests.unit.objects.custom.samples import custom, definition, version
 
 CALLER = WriteOptions("user")
@@ -41,9 +40,9 @@ def holding(point: str, name: str, count: int):
     "kind",
     [
         kinds.CUSTOM_RESOURCE_DEFINITION,
-        pytest.param(kinds.VALIDATING_ADMISSION_POLICY, marks=needs_cel),
+        kinds.VALIDATING_ADMISSION_POLICY,
         kinds.VALIDATING_ADMISSION_POLICY_BINDING,
-        pytest.param(kinds.MUTATING_ADMISSION_POLICY, marks=needs_cel),
+        kinds.MUTATING_ADMISSION_POLICY,
         kinds.MUTATING_ADMISSION_POLICY_BINDING,
     ],
 )

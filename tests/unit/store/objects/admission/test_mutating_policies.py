@@ -6,11 +6,8 @@ from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects.kinds import CONFIG_MAP, MUTATING_ADMISSION_POLICY_BINDING, POD
 from orchestra.pb import core
 from orchestra.store.objects.authors import EXEMPT, writing_as
-from tests.libraries import needs_cel
 from tests.unit.api.rest.test_mutating_policies import mutation
 from tests.unit.store.objects.admission.test_policies import config, enforce, made, policy, rule
-
-pytestmark = needs_cel
 
 
 async def mutate(objects, *expressions, name="m", rules=None, **spec):

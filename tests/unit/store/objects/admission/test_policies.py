@@ -13,10 +13,7 @@ from orchestra.objects.kinds import CONFIG_MAP, VALIDATING_ADMISSION_POLICY_BIND
 from orchestra.pb import core
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.authors import EXEMPT, Author, writing_as
-from tests.libraries import needs_cel
 from tests.unit.objects.custom.samples import custom, definition, version
-
-pytestmark = needs_cel
 
 DENIED = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: "
 SIZE = {"type": "object", "properties": {"size": {"type": "integer"}}}

@@ -6,7 +6,7 @@ import pytest
 
 from orchestra.objects.custom import CustomDefinition
 from orchestra.store.objects.bundled import bundled_crd, bundled_definitions
-from tests.libraries import without_cel_libraries
+from tests.libraries import without_re2
 
 VERSIONS = {each.kind.kind: each.storage for each in bundled_definitions()}
 WEB = {"name": "web", "port": 80}
@@ -319,12 +319,12 @@ def test_a_check_tells_similar_objects_apart(valid, invalid, at, message):
         assert [each for each in errors_of(invalid, old) if each.path == at and message in each.message]
 
 
-def test_the_verdicts_do_not_depend_on_the_libraries_for_cel_and_patterns():
+def test_the_verdicts_do_not_depend_on_re2():
     objects = [each for valid, invalid, *_ in ROWS for each in (valid, invalid)]
     objects += [gateway(listener(hostname=name)) for name in ("*.a.org", "a.org\n", "a b", "A.org")]
     expected = [errors_of(each) for each in objects]
     assert all(expected[-3:])
-    with without_cel_libraries():
+    with without_re2():
         assert [errors_of(each) for each in objects] == expected
 
 

@@ -35,7 +35,6 @@ from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
-from tests.libraries import needs_cel
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.store.objects.admission.test_policies import enforce, policy, rule
 
@@ -140,7 +139,6 @@ async def cluster():
     await leader.stop()
 
 
-@needs_cel
 async def test_admission_policies_and_webhooks_cannot_block_a_failover(cluster):
     await cluster.add_volume("a", REDUNDANT)
     await cluster.report("n2", "a", disconnected_ms=0)

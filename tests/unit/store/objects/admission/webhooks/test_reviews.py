@@ -19,7 +19,6 @@ from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.filters.web_context import WebContext
 from orchestra.store.objects import ObjectStore, WriteOptions, authors
 from orchestra.store.objects.encoding import with_expanded_fields
-from tests.libraries import needs_cel
 from tests.unit.api.rest.asking import Exchange
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples
@@ -145,7 +144,6 @@ async def test_a_webhook_is_called_again_only_if_it_asks_and_a_later_one_changes
     assert [name for name, _ in servers.calls] == ["twice", "once", "sets", "last", "twice"]
 
 
-@needs_cel
 async def test_policies_run_before_webhooks_in_both_rounds(objects, servers):
     await mutate(objects, "Object{data: {'k': object.data.k + 'p'}}", reinvocationPolicy="IfNeeded")
 
@@ -308,7 +306,6 @@ async def test_a_denied_write_uses_no_quota(objects, servers):
     await objects.create(config_map("b"))
 
 
-@needs_cel
 @pytest.mark.parametrize("policy", ["Fail", "Ignore"])
 async def test_match_conditions_choose_the_writes_and_their_errors_follow_the_policy(
     objects, servers, policy
