@@ -21,7 +21,7 @@ from google.protobuf.message import Message
 from orchestra.api.rest.status import NotAcceptable
 from orchestra.base import large_json
 from orchestra.base.varint import read_varint, varint
-from orchestra.objects.codec.text import json_of
+from orchestra.objects.codec import served_json, served_text
 from orchestra.pb import meta
 from orchestra.pb.rest_v1_pb2 import Status
 
@@ -160,8 +160,8 @@ def _item_json(type_: BodyType, encoded: bytes) -> bytes:
     """Returns an object as compact JSON, without its kind and its apiVersion."""
     # In the BodyType of a PartialObjectMetadata, `message` is ObjectMeta (see `metadata_type`).
     if type_.message is meta.ObjectMeta:
-        return b'{"metadata":%b}' % json_of(meta.ObjectMeta, _read_metadata(encoded)[1])
-    return json_of(type_.message, encoded)
+        return b'{"metadata":%b}' % served_text(meta.ObjectMeta, _read_metadata(encoded)[1])
+    return served_text(type_.message, encoded)
 
 
 def metadata_type(api_version: str) -> BodyType:
@@ -206,8 +206,7 @@ def encode_list(
         yield _ENVELOPE_END
         return
     encode = typed_json if type_.kind == PARTIAL_METADATA or type_.custom_list_kind else _item_json
-    list_metadata = json.loads(json_of(meta.ListMeta, metadata.SerializeToString()))
-    fields = {"kind": kind, "apiVersion": type_.api_version, "metadata": list_metadata}
+    fields = {"kind": kind, "apiVersion": type_.api_version, "metadata": served_json(metadata)}
     yield from encode_document_with_items(
         response_format, fields, "items", (encode(type_, item) for item in items())
     )

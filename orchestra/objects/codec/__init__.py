@@ -12,7 +12,7 @@ Start with `schema`, which describes a message's JSON form, and then read `encod
 """
 
 from orchestra.objects.codec.decode import Decoded, decode, from_json
-from orchestra.objects.codec.encode import served_json, to_json
+from orchestra.objects.codec.encode import served_json, served_text, to_json
 from orchestra.objects.codec.manifest import decode_manifest, from_manifest, to_manifest, type_meta
 from orchestra.objects.codec.problems import FieldProblem, MapKey, Path, render_path
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
@@ -32,6 +32,7 @@ __all__ = [
     "render_path",
     "schema_of",
     "served_json",
+    "served_text",
     "to_json",
     "to_manifest",
     "type_meta",

@@ -7,20 +7,21 @@ patches. Encoders are cached.
 from base64 import b64encode
 from collections.abc import Callable
 from functools import cache
-from json import loads
+from json import JSONDecoder
 from math import isfinite
 from typing import Any, Literal, TypeAlias
 
 from google.protobuf.message import Message
 
 from orchestra.base import large_json
-from orchestra.base.memo import RecursiveMemo
+from orchestra.base.memo import Memo, RecursiveMemo
 from orchestra.objects import intstr
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.json_schema import schema_to_json
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
 from orchestra.objects.times import format_duration, format_micros, format_seconds, is_unset
+from orchestra.pb import meta
 
 # Converts a field's protobuf value to JSON. None means that the value needs no conversion.
 _Convert: TypeAlias = Callable[[Any], Any] | None
@@ -30,10 +31,10 @@ _Convert: TypeAlias = Callable[[Any], Any] | None
 # - "served": exactly the fields that kube-apiserver would write.
 _Mode: TypeAlias = Literal["set", "required", "served"]
 # A StatefulSet's field. Unlike other nested objects, Kubernetes writes its items with apiVersion and kind.
-FIELD_WITH_TYPE_META = "volumeClaimTemplates"
+_FIELD_WITH_TYPE_META = "volumeClaimTemplates"
 # Serializes a JSON value to text without spaces, as the API sends it. Unlike `json.dumps`, it does not hold
 # the GIL for a whole large document when it is called in a worker thread.
-compact = large_json.encoder(ensure_ascii=False)
+compact = large_json.encoder(ensure_ascii=False, check_circular=False)
 
 
 class _Encoder:
@@ -42,9 +43,9 @@ class _Encoder:
     __slots__ = ("fields", "order", "unset_values")
 
     def __init__(self) -> None:
-        # By field number: the JSON name, whether the sub-message's fields are inlined into this object,
+        # By field descriptor: the JSON name, whether the sub-message's fields are inlined into this object,
         # whether a zero value is left out, and the conversion.
-        self.fields: dict[int, tuple[str, bool, bool, _Convert]] = {}
+        self.fields: dict[Any, tuple[str, bool, bool, _Convert]] = {}
         # The names of all JSON fields, in order.
         self.order: tuple[str, ...] = ()
         # The fields that are written even when unset: each name, with a function that returns the value.
@@ -54,7 +55,7 @@ class _Encoder:
         out: dict[str, Any] = {}
         fields = self.fields
         for descriptor, value in message.ListFields():
-            name, inline, omits_zero, convert = fields[descriptor.number]
+            name, inline, omits_zero, convert = fields[descriptor]
             if omits_zero and not value:
                 continue
             if convert is None:
@@ -82,8 +83,7 @@ class _CustomObjectEncoder(_Encoder):
     __slots__ = ()
 
     def encode(self, message: Any) -> dict[str, Any]:
-        # The metadata has the protobuf field number 1.
-        _, _, _, convert_metadata = self.fields[1]
+        _, _, _, convert_metadata = self.fields[message.DESCRIPTOR.fields_by_name["metadata"]]
         return {"metadata": convert_metadata(message.metadata), **content_of(message)}  # type: ignore[misc]
 
 
@@ -104,6 +104,38 @@ def served_json(obj: Message) -> dict[str, Any]:
     would reject null.
     """
     return _encoder_of(schema_of(type(obj)), "served").encode(obj)
+
+
+def served_text(message_type: type[Message], encoded: bytes) -> bytes:
+    """Returns served_json() of an encoded message, as compact JSON on one line. Raises: DecodeError."""
+    obj: Any = message_type.FromString(encoded)
+    if schema_of(message_type).is_custom:
+        # The content is such a text already, of all fields but apiVersion, kind and metadata.
+        rest = b"," + obj.content[1:] if obj.content else b"}"
+        return b'{"metadata":%b%b' % (served_text(meta.ObjectMeta, obj.metadata.SerializeToString()), rest)
+    # The field sets in managedFields are a third of the work for a pod, and its siblings have the same ones.
+    # So each is encoded as 0, and replaced with a cached text. The first matches are the right ones, because
+    # the metadata comes first, and a JSON string contains no unescaped quote.
+    field_sets = []
+    for entry in getattr(getattr(obj, "metadata", obj), "managedFields", ()):
+        if raw := entry.fieldsV1.Raw:
+            field_sets.append(_raw_texts[raw])
+            entry.fieldsV1.Raw = b"0"
+    first, *others = _text(served_json(obj)).split(b'"fieldsV1":0', len(field_sets))
+    return first + b"".join([b'"fieldsV1":%b%b' % pair for pair in zip(field_sets, others, strict=True)])
+
+
+def _text(value: Any) -> bytes:
+    # A RawExtension or FieldsV1 may hold an unpaired surrogate, which this writes as a valid JSON escape.
+    return compact(value).encode(errors="backslashreplace")
+
+
+def _raw_text(raw: bytes) -> tuple[bytes, int]:
+    text = _text(_parse_raw(raw))
+    return text, len(raw) + len(text)
+
+
+_raw_texts = Memo(_raw_text, bytes_max=1 << 20)
 
 
 @cache
@@ -139,7 +171,8 @@ def _initialize_encoder(key: tuple[Schema, _Mode], encoder: _Encoder) -> None:
         # in its Go structs, and fields that it writes even when they are unset (`always_written`).
         is_go_pointer = not field.plain
         omits_zero = served and not is_go_pointer and not field.always_written
-        encoder.fields[number] = (field.name, field.inline, omits_zero, _converter(field, mode))
+        descriptor = schema.message_type.DESCRIPTOR.fields_by_number[number]
+        encoder.fields[descriptor] = (field.name, field.inline, omits_zero, _converter(field, mode))
     encoder.order = tuple(schema.by_name)
     encoder.unset_values = tuple(
         (field.name, _zero_factory(field, mode))
@@ -169,7 +202,7 @@ def _item_converter(field: Field, mode: _Mode) -> _Convert:
     """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
     if field.schema is not None:
         encode = _encoder_of(field.schema, mode).encode
-        if mode == "served" and field.name == FIELD_WITH_TYPE_META:
+        if mode == "served" and field.name == _FIELD_WITH_TYPE_META:
             return lambda claim: {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **encode(claim)}
         return encode
     if field.enum is not None:
@@ -211,10 +244,14 @@ def _quantity(value: Any) -> str:
 
 
 def _raw(value: Any) -> Any:
-    """Parses the JSON in the only field of a FieldsV1 or RawExtension. Invalid JSON gives {}."""
-    encoded = getattr(value, value.DESCRIPTOR.fields[0].name)
+    """Parses the JSON in the only field of a FieldsV1 or RawExtension."""
+    return _parse_raw(getattr(value, value.DESCRIPTOR.fields[0].name))
+
+
+def _parse_raw(encoded: bytes) -> Any:
+    """Invalid JSON gives {}."""
     try:
-        return loads(encoded, parse_constant=_finite, parse_float=_finite) if encoded else None
+        return _RAW_DECODER.decode(encoded.decode()) if encoded else None
     except (ValueError, RecursionError):
         return {}
 
@@ -224,6 +261,9 @@ def _finite(text: str) -> float:
     if not isfinite(number):
         raise ValueError(f"JSON has no number {text}")
     return number
+
+
+_RAW_DECODER = JSONDecoder(parse_constant=_finite, parse_float=_finite)
 
 
 def _bytes(value: Any) -> str:

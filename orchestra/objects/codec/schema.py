@@ -147,16 +147,6 @@ class Schema:
     def __iter__(self) -> Iterator[Field]:
         return iter(self.by_name.values())
 
-    def parts(self) -> "list[Schema]":
-        """Returns this schema and those of all objects nested in it at any depth, each once."""
-        found = [self]
-        # The loop also visits the schemas that it appends.
-        for part in found:
-            for field in part:
-                if field.schema is not None and field.schema not in found:
-                    found.append(field.schema)
-        return found
-
 
 def schema_of(message_type: type[Message] | Descriptor) -> Schema:
     """Returns the schema of a message type. It is cached."""

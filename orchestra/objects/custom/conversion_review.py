@@ -10,9 +10,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.objects.codec import decode
+from orchestra.objects.codec import decode, served_text
 from orchestra.objects.codec.content import encoded_content
-from orchestra.objects.codec.text import json_of
 from orchestra.objects.copying import copy_of
 from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.syntax.json_values import check_depth_and_size
@@ -139,7 +138,7 @@ class ConversionReview:
 def _object_json(obj: "custom.CustomObject") -> bytes:
     """Returns an object's JSON as clients see it, with apiVersion and kind."""
     head = json.dumps({"apiVersion": obj.apiVersion, "kind": obj.kind}).encode()
-    return b"%b,%b" % (head[:-1], json_of(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
+    return b"%b,%b" % (head[:-1], served_text(type(obj), with_expanded_fields(obj).SerializeToString())[1:])
 
 
 def _as_dict(value: Any) -> dict[str, Any]:

@@ -1,16 +1,14 @@
-"""What Go's clients send and expect: zeros, JSON as kube-apiserver writes it, and the fast encoder."""
+"""What Go's clients send and expect: zeros, and JSON as kube-apiserver writes it."""
 
 import json
 import random
-import tracemalloc
 from typing import Any
 
 import pytest
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import intstr
-from orchestra.objects.codec import Shape, from_json, schema_of, served_json, text, wire
-from orchestra.objects.codec.text import json_of
+from orchestra.objects.codec import Shape, from_json, schema_of, served_json, served_text, wire
 from orchestra.objects.codec.wire import from_wire
 from orchestra.objects.codec.zero_values import clear_zeros, keep_representation, same
 from orchestra.objects.copying import copy_of
@@ -19,8 +17,7 @@ from orchestra.objects.generic.lifecycle import prepare_create, prepare_update
 from orchestra.objects.kinds import KINDS, Kind
 from orchestra.objects.times import format_duration, parse_duration_ns
 from orchestra.objects.workloads.templates import same_template
-from orchestra.pb import PARSE_ERRORS, apps, authentication, core, meta
-from orchestra.store.objects.verbs.patching import LAST_APPLIED
+from orchestra.pb import PARSE_ERRORS, apps, core, custom, meta
 from tests.unit.objects.test_any_object import fill
 from tests.unit.store import samples
 
@@ -58,6 +55,10 @@ def _add_zeros(message: Any) -> None:
                 value.string = value.string or "0"
 
 
+def text_of(obj: Any) -> bytes:
+    return served_text(type(obj), obj.SerializeToString())
+
+
 def random_object(kind: Kind, rng: random.Random) -> Any:
     obj = kind.new()
     fill(obj, rng)
@@ -74,7 +75,7 @@ def stored_sample(kind: Kind) -> Any:
 @pytest.mark.parametrize("stored_with_zeros", [False, True])
 def test_an_object_written_back_is_no_change(kind: Kind, stored_with_zeros: bool) -> None:
     old = with_zeros(stored_sample(kind)) if stored_with_zeros else stored_sample(kind)
-    as_json, problems = from_json(kind.message, json.loads(json_of(kind.message, old.SerializeToString())))
+    as_json, problems = from_json(kind.message, json.loads(text_of(old)))
     assert problems == []
     for body in (with_zeros(old), as_json):
         clear_zeros(body)
@@ -149,7 +150,7 @@ def test_json_has_what_kube_apiserver_always_writes() -> None:
     pod.status.conditions.add(type="Ready")
     pod.status.containerStatuses.add(name="c")
     nothing = {"state": {}, "lastState": {}, "ready": False, "restartCount": 0, "image": "", "imageID": ""}
-    assert json.loads(json_of(core.Pod, pod.SerializeToString())) == {
+    assert json.loads(text_of(pod)) == {
         "metadata": {"name": "a"},
         "spec": {"containers": [{"name": "c", "resources": {}}]},
         "status": {
@@ -169,59 +170,34 @@ def outcome(encode: Any, *arguments: Any) -> Any:
 
 
 @each_kind
-def test_the_fast_encoder_agrees_with_the_plain_one(kind: Kind) -> None:
-    rng = random.Random(kind.number)
-    for _ in range(6):
-        data = random_object(kind, rng).SerializeToString()
-        # Damaged copies have the length of what was just remembered.
-        variants = [data, data, data + data, data[: len(data) // 2]]
-        for at in rng.choices(range(len(data)), k=6) if data else ():
-            variants.append(data[:at] + bytes([rng.randrange(256)]) + data[at + 1 :])
-        for each in variants:
-            fast = outcome(lambda data: json.loads(json_of(kind.message, data)), each)
-            assert fast == outcome(lambda data: served_json(kind.message.FromString(data)), each)
+def test_the_text_has_the_served_json(kind: Kind) -> None:
+    obj = random_object(kind, random.Random(kind.number))
+    assert json.loads(text_of(obj)) == served_json(obj)
 
 
-def test_messages_of_one_length_with_other_fields() -> None:
-    for fields in (
-        {"name": "ab", "uid": "c"},
-        {"name": "a", "uid": "bc"},
-        {"finalizers": ["a", "bc"]},
-        {"finalizers": ["a"], "uid": "bc"},
-        {"name": "a\x2a\x01bc"},
-    ):
-        assert json.loads(json_of(meta.ObjectMeta, meta.ObjectMeta(**fields).SerializeToString())) == fields
+def test_each_field_set_keeps_its_place() -> None:
+    lookalike = b'{"fieldsV1":0}'
+    revision = apps.ControllerRevision(data={"raw": lookalike})
+    revision.metadata.annotations.update({"fieldsV1": "0", "a": lookalike.decode()})
+    for raw in (lookalike, b"", b'{"f:a": {}}', b"damaged"):
+        revision.metadata.managedFields.add(manager='"fieldsV1":0', fieldsV1={"Raw": raw})
+    for message in (revision, revision.metadata):
+        assert json.loads(text_of(message)) == served_json(message)
+
+
+@pytest.mark.parametrize("content", [b"", b'{"spec":{"a":"b"}}'])
+def test_a_custom_objects_text_has_its_metadata_and_its_content(content: bytes) -> None:
+    obj = custom.CustomObject(apiVersion="a.example/v1", kind="A", metadata={"name": "a"}, content=content)
+    assert json.loads(text_of(obj)) == {"metadata": {"name": "a"}, **json.loads(content or b"{}")}
 
 
 @pytest.mark.parametrize(
     "raw", [b'{\n"a": "\\ud800"}', b'{"a": NaN}', b'{"a": 1e999}', b"\xff", b'{}, "b": 1']
 )
 def test_raw_json_cannot_break_the_text(raw: bytes) -> None:
-    written = json_of(apps.ControllerRevision, apps.ControllerRevision(data={"raw": raw}).SerializeToString())
+    written = text_of(apps.ControllerRevision(data={"raw": raw}))
     assert b"\n" not in written
     assert json.loads(written.decode())["data"] == ({"a": "\ud800"} if b"ud800" in raw else {})
-
-
-def kept_bytes(objects: list[Any]) -> int:
-    """How much more memory is in use after the objects were encoded."""
-    encoded = [obj.SerializeToString() for obj in objects]
-    json_of(type(objects[0]), b"")
-    tracemalloc.start()
-    try:
-        for data in encoded:
-            json_of(type(objects[0]), data)
-        return tracemalloc.get_traced_memory()[0]
-    finally:
-        tracemalloc.stop()
-
-
-def test_the_memory_is_bounded_and_holds_nothing_of_secrets() -> None:
-    texts = [{"annotations": {"last-applied": f"{number}" * 1000}} for number in range(1000, 2600)]
-    assert kept_bytes([core.ConfigMap(metadata=each) for each in texts]) < 1.2 * text.MEMORY_BYTES_MAX
-    assert kept_bytes([core.ConfigMap(metadata=texts[0])]) > 4000
-    assert kept_bytes([core.Secret(metadata=each) for each in texts[:5]]) < 4000
-    assert kept_bytes([authentication.TokenRequest(status={"token": "t" * 4000})]) < 4000
-    assert kept_bytes([meta.ObjectMeta(annotations={LAST_APPLIED: "s" * 4000})]) < 4000
 
 
 def test_a_text_cut_in_the_middle_of_a_character_is_accepted() -> None:

@@ -7,8 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.codec import from_json, from_manifest, to_json, to_manifest
-from orchestra.objects.codec.text import json_of
+from orchestra.objects.codec import from_json, from_manifest, served_text, to_json, to_manifest
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.generic.defaults import set_defaults
@@ -277,7 +276,9 @@ def test_an_event_of_the_newer_group_is_complete_and_only_grows_a_series():
 
 def test_a_schema_passes_through_protobuf_and_json_unchanged():
     given = manifests()["CustomResourceDefinition"]
-    served = json.loads(json_of(apiextensions.CustomResourceDefinition, decoded(given).SerializeToString()))
+    served = json.loads(
+        served_text(apiextensions.CustomResourceDefinition, decoded(given).SerializeToString())
+    )
     assert json.dumps(at(served, SCHEMA), sort_keys=True) == json.dumps(at(given, SCHEMA), sort_keys=True)
 
 
@@ -307,5 +308,5 @@ def test_any_value_is_a_schema_or_a_mistake(value):
     definition.spec.versions[0].schema.CopyFrom(checked)
     validate_create(definition)
     if not mistakes:
-        again = json.loads(json_of(type(checked), checked.SerializeToString()))
+        again = json.loads(served_text(type(checked), checked.SerializeToString()))
         assert from_json(type(checked), again) == (checked, [])
