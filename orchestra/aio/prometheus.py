@@ -10,11 +10,15 @@ import os
 import resource
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from itertools import accumulate, chain
+from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.channel import check_address
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
+
+if TYPE_CHECKING:
+    from orchestra.aio.http1 import RequestHead, ServerConnection
 
 log = get_logger("metrics")
 
@@ -23,8 +27,6 @@ _REQUEST_BYTES_MAX = 16 << 10
 _REQUEST_TIMEOUT_SECONDS = 5.0
 _RESPONSE_TIMEOUT_SECONDS = 10.0
 _SCRAPES_MAX = 8
-# A client causes these errors when it sends nothing, sends too much, or disconnects.
-_CLIENT_ERRORS = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
 
 
 class Metrics:
@@ -154,13 +156,20 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
     scrapes = asyncio.Semaphore(_SCRAPES_MAX)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with contextlib.suppress(*_CLIENT_ERRORS):
-            async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
-                head = await reader.readuntil(b"\r\n\r\n")
+        from orchestra.aio.http1 import BadHead, ServerConnection
+
+        http = ServerConnection(reader.read, _REQUEST_BYTES_MAX)
+        # A client may send nothing, or disconnect.
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            try:
+                async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
+                    request = await http.read_request()
+            except BadHead as error:
+                writer.write(http.text(error.status, str(error)))
+                return
             async with scrapes, asyncio.timeout(_RESPONSE_TIMEOUT_SECONDS):
-                writer.write(await _build_response(head, read))
+                writer.write(await _build_response(http, request, read))
                 await writer.drain()
-        writer.close()
 
     try:
         server = await asyncio.start_server(answer, host.strip("[]"), int(port), limit=_REQUEST_BYTES_MAX)
@@ -170,37 +179,18 @@ async def serve_metrics(listen: str, read: Callable[[], Awaitable[Metrics]]) -> 
         yield server.sockets[0].getsockname()[1]
 
 
-async def _build_response(head: bytes, read: Callable[[], Awaitable[Metrics]]) -> bytes:
-    """Returns the whole HTTP response, given the request line and headers."""
-    request_line = head.split(b"\r\n", 1)[0].split()
-    status = "200 OK"
-    content_type = _CONTENT_TYPE
-    if len(request_line) != 3 or request_line[0] not in (b"GET", b"HEAD"):
-        status = "405 Method Not Allowed"
-        content_type = "text/plain"
-        body = "use GET\n"
-    elif request_line[1].partition(b"?")[0] != b"/metrics":
-        status = "404 Not Found"
-        content_type = "text/plain"
-        body = "metrics are at /metrics\n"
-    else:
-        try:
-            body = (await read()).text()
-        except OrchestraError as error:
-            status = "503 Service Unavailable"
-            content_type = "text/plain"
-            body = f"{error}\n"
-        except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
-            log.error("cannot collect metrics", cause=error)
-            status = "500 Internal Server Error"
-            content_type = "text/plain"
-            body = "see the log\n"
-    data = body.encode()
-    lines = (
-        f"HTTP/1.1 {status}",
-        f"Content-Type: {content_type}",
-        f"Content-Length: {len(data)}",
-        "Connection: close",
-    )
-    answer = "\r\n".join((*lines, "", "")).encode()
-    return answer if request_line and request_line[0] == b"HEAD" else answer + data
+async def _build_response(
+    http: "ServerConnection", request: "RequestHead", read: Callable[[], Awaitable[Metrics]]
+) -> bytes:
+    if request.method not in ("GET", "HEAD"):
+        return http.text(405, "use GET")
+    if request.target.partition("?")[0] != "/metrics":
+        return http.text(404, "metrics are at /metrics")
+    try:
+        body = (await read()).text().encode()
+    except OrchestraError as error:
+        return http.text(503, str(error))
+    except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
+        log.error("cannot collect metrics", cause=error)
+        return http.text(500, "see the log")
+    return http.response(200, {"Content-Type": _CONTENT_TYPE}, body)

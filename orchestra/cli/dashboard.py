@@ -12,14 +12,15 @@ import contextlib
 import hashlib
 import html
 import os
-import re
 import socket
 import tempfile
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlencode
 
+from orchestra.aio.http1 import ServerConnection
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port
 from orchestra.cli.relay import CHUNK_BYTES, PROBE_TIMEOUT_SECONDS, MasterRelay
@@ -57,19 +58,23 @@ def opening_page(link: str) -> Iterator[str]:
         yield Path(page.name).as_uri()
 
 
-def _response(status: str, text: str = "") -> bytes:
-    body = text.encode()
-    head = f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n"
-    return f"{head}Content-Type: text/plain; charset=utf-8\r\n\r\n".encode() + body
-
-
-def _websocket_handshake(request: bytes) -> bytes:
-    key = re.search(rb"(?im)^sec-websocket-key: *(\S+)", request)
-    if key is None:
-        return _response("400 Bad Request")
-    accept = base64.b64encode(hashlib.sha1(key[1] + _WEBSOCKET_GUID, usedforsecurity=False).digest())
-    head = b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
-    return b"%bSec-WebSocket-Accept: %b\r\n\r\n" % (head, accept)
+async def _hold_websocket(client: socket.socket, http: ServerConnection) -> None:
+    """Accepts the page's WebSocket, and returns when the page closes it."""
+    loop = asyncio.get_running_loop()
+    async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
+        headers = (await http.read_request()).headers
+    if not headers.get("upgrade") or "sec-websocket-key" not in headers:
+        await loop.sock_sendall(client, http.text(400, "the request is not a WebSocket handshake"))
+        return
+    digest = hashlib.sha1(
+        headers["sec-websocket-key"].encode() + _WEBSOCKET_GUID, usedforsecurity=False
+    ).digest()
+    accept = base64.b64encode(digest).decode()
+    await loop.sock_sendall(
+        client, http.switch({"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": accept})
+    )
+    # The page sends nothing but the frame that closes the socket.
+    await loop.sock_recv(client, CHUNK_BYTES)
 
 
 class BrowserRelay(MasterRelay):
@@ -96,14 +101,13 @@ class BrowserRelay(MasterRelay):
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(_IDLE_TIMEOUT_SECONDS):
                 first = await loop.sock_recv(client, CHUNK_BYTES)
+            http = ServerConnection(partial(loop.sock_recv, client), CHUNK_BYTES, received=first)
             if first.startswith(f"GET {_PRESENCE_PATH} ".encode()):
-                await loop.sock_sendall(client, _websocket_handshake(first))
-                # The page sends nothing but the frame that closes the socket.
-                await loop.sock_recv(client, CHUNK_BYTES)
+                await _hold_websocket(client, http)
             elif first:
-                await self._relay(client, first)
+                await self._relay(client, http, first)
 
-    async def _relay(self, client: socket.socket, first: bytes) -> None:
+    async def _relay(self, client: socket.socket, http: ServerConnection, first: bytes) -> None:
         """Copies bytes between the browser and a master. `first` was already received from the browser."""
         loop = asyncio.get_running_loop()
         try:
@@ -117,8 +121,8 @@ class BrowserRelay(MasterRelay):
                     server_hostname=self._tls and CLUSTER_TLS_NAME,
                 )
         except OSError as error:
-            why = f"The cluster cannot be reached: {str(error) or 'it does not answer'}.\n"
-            await loop.sock_sendall(client, _response("502 Bad Gateway", why))
+            why = f"The cluster cannot be reached: {str(error) or 'it does not answer'}."
+            await loop.sock_sendall(client, http.text(502, why))
             return
 
         async def to_master() -> None:

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from orchestra.aio.http1 import BadHead, NoHead, status_of_get
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_and_port
 from orchestra.base.system.portability import IS_LINUX, socket_error_message
@@ -96,16 +97,17 @@ async def _probe(master: str, seconds: float = PROBE_TIMEOUT_SECONDS) -> str:
         async with asyncio.timeout(seconds):
             reader, writer = await asyncio.open_connection(*host_and_port(master))
             with contextlib.closing(writer):
-                writer.write(b"GET /readyz HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")
-                status = (await reader.readline()).split()[1:2]
+                status = await status_of_get(reader, writer, "/readyz", {"Host": "master"})
     except TimeoutError:
         return "no answer"
+    except (BadHead, NoHead):
+        status = 0
     except (OSError, ValueError) as error:
         return socket_error_message(error) if isinstance(error, OSError) else str(error)
     # A master answers 401 if its --authentication-config forbids anonymous probes. It is then assumed ready.
-    if status in ([b"200"], [b"401"]):
+    if status in (200, 401):
         return ""
-    return _NOT_READY if status == [b"500"] else "it serves no REST API"
+    return _NOT_READY if status == 500 else "it serves no REST API"
 
 
 class MasterRelay:

@@ -14,6 +14,7 @@ from typing import Final
 
 import h11
 
+from orchestra.aio import http1
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Unavailable
 from orchestra.client.client import Client
 from orchestra.client.exchange import PIECE_BYTES, Exchange
@@ -60,7 +61,7 @@ async def proxy_request(
     if kind not in ("pods", "services"):
         raise BadRequest(f'only "pods" and "services" have a proxy, got "{kind}"')
     parsed = parse_target(target)
-    http = h11.Connection(h11.CLIENT)
+    http = http1.Connection(h11.CLIENT)
     request = _encode_request(http, method, path, {"Host": parsed.name, **(headers or {})}, body)
     try:
         async with asyncio.timeout(timeout), AsyncExitStack() as stack:

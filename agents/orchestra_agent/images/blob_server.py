@@ -23,6 +23,7 @@ from typing import Final
 
 import h11
 
+from orchestra.aio import http1
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
 
@@ -129,7 +130,7 @@ class BlobServer:
             connection.close()
 
     def _handle_request(self, connection: socket.socket, authorized: threading.Event) -> None:
-        http = h11.Connection(h11.SERVER, max_incomplete_event_size=_REQUEST_BYTES_MAX)
+        http = http1.Connection(h11.SERVER, max_incomplete_event_size=_REQUEST_BYTES_MAX)
         while (request := http.next_event()) is h11.NEED_DATA:
             http.receive_data(connection.recv(_REQUEST_BYTES_MAX))
         if not isinstance(request, h11.Request):

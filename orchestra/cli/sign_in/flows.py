@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 from urllib.parse import parse_qsl
 
+from orchestra.aio.http1 import PLAIN_TEXT, RequestHead, ServerConnection
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import socket_error_message
@@ -25,6 +26,7 @@ from orchestra.pb.access_v1_pb2 import LoginAttempt, LoginTokens
 DEFAULT_PORTS: Final = (8000, 18000)
 # How long a connection to the loopback port may take to send its request.
 _REQUEST_SECONDS: Final = 10
+_REQUEST_BYTES_MAX: Final = 64 << 10
 # How much longer to wait between polls after the provider has asked to slow down.
 _SLOW_DOWN_SECONDS: Final = 5
 
@@ -104,11 +106,10 @@ def _loopback_listeners(ports: Sequence[int]) -> Iterator[list[socket.socket]]:
     )
 
 
-def redirect_query(request_head: bytes, state: str) -> dict[str, str] | None:
+def redirect_query(request: RequestHead, state: str) -> dict[str, str] | None:
     """Returns a request's query, or None unless the request is the provider's redirect for this state."""
-    method, _, rest = request_head.decode("latin-1").partition(" ")
-    query = dict(parse_qsl(rest.partition(" ")[0].partition("?")[2]))
-    return query if method == "GET" and state and query.get("state") == state else None
+    query = dict(parse_qsl(request.target.partition("?")[2]))
+    return query if request.method == "GET" and state and query.get("state") == state else None
 
 
 class _RedirectReceiver:
@@ -134,13 +135,19 @@ class _RedirectReceiver:
         await asyncio.gather(*self._connections, return_exceptions=True)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        http = ServerConnection(reader.read, _REQUEST_BYTES_MAX)
+
+        def show(status: int, text: str, **further_headers: str) -> None:
+            headers = {**PLAIN_TEXT, "Cache-Control": "no-store", **further_headers}
+            writer.write(http.response(status, headers, f"{text}\n".encode(errors="replace")))
+
         try:
-            head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), _REQUEST_SECONDS)
-        except (OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+            request = await asyncio.wait_for(http.read_request(), _REQUEST_SECONDS)
+        except OSError:
             return
-        query = redirect_query(head, self._attempt.state)
+        query = redirect_query(request, self._attempt.state)
         if query is None or self._has_redirect:
-            writer.write(_page("404 Not Found", "This is not the page that `orchestra login` waits for."))
+            show(404, "This is not the page that `orchestra login` waits for.")
             return
         self._has_redirect = True
         has_invalid_scope = query.get("error") == "invalid_scope"
@@ -152,27 +159,13 @@ class _RedirectReceiver:
                 self._attempt, query.get("code", ""), has_invalid_scope=has_invalid_scope
             )
         except OrchestraError as error:
-            writer.write(_page("403 Forbidden", f"Signing in has failed: {error}"))
+            show(403, f"Signing in has failed: {error}")
             self.tokens.set_exception(error)
             return
         if tokens.HasField("next_attempt"):
             self._attempt = tokens.next_attempt
             self._has_redirect = False
-            writer.write(_page("302 Found", "Signing in continues.", f"Location: {self._attempt.url}"))
+            show(302, "Signing in continues.", Location=self._attempt.url)
         else:
-            writer.write(_page("200 OK", f"You are signed in as {tokens.user.name}. You can close this tab."))
+            show(200, f"You are signed in as {tokens.user.name}. You can close this tab.")
             self.tokens.set_result(tokens)
-
-
-def _page(status: str, text: str, *further_headers: str) -> bytes:
-    body = f"{text}\n".encode(errors="replace")
-    headers = (
-        f"HTTP/1.1 {status}",
-        "Content-Type: text/plain; charset=utf-8",
-        "X-Content-Type-Options: nosniff",
-        "Cache-Control: no-store",
-        "Connection: close",
-        f"Content-Length: {len(body)}",
-        *further_headers,
-    )
-    return "\r\n".join((*headers, "", "")).encode() + body

@@ -2,12 +2,12 @@
 
 import asyncio
 import contextlib
-import re
 import ssl
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import quote
 
 from orchestra.aio.backoff import Backoff
+from orchestra.aio.http1 import BadHead, status_of_get
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import Forbidden
 from orchestra.base.system.portability import socket_error_message
@@ -131,19 +131,18 @@ async def _request(address: str, port: int, route: IngressRoute) -> tuple[int, s
         async with asyncio.timeout(_RESPONSE_TIMEOUT_SECONDS):
             if route.has_tls and not await _has_certificate(writer, route.host):
                 return 0, NO_CERTIFICATE, True
-            path = quote(route.path, safe="/%:@!$&'()*+,;=")
-            writer.write(f"GET {path} HTTP/1.1\r\nHost: {route.host}\r\nConnection: close\r\n\r\n".encode())
-            status_line_start = await reader.readexactly(len(b"HTTP/1.1 200"))
-            found = re.fullmatch(rb"HTTP/1\.\d (\d{3})", status_line_start)
+            path = quote(route.path or "/", safe="/%:@!$&'()*+,;=")
+            status = await status_of_get(reader, writer, path, {"Host": route.host})
     except TimeoutError:
         return 0, NO_ANSWER, False
-    except (OSError, EOFError):
+    except BadHead:
+        # An answer that is not HTTP is reported like the proxy's 502.
+        status = 502
+    except OSError:
         return 0, "the connection has ended without an answer", True
     finally:
         # Closing TLS waits for the server, which may take longer than the caller's event loop runs.
         writer.transport.abort()
-    # An answer that is not HTTP is reported like the proxy's 502.
-    status = int(found[1]) if found else 502
     problem = f"{_PROXY_ERRORS[status]} ({status})" if status in _PROXY_ERRORS else ""
     return status, problem, status in (404, 503)
 

@@ -148,8 +148,11 @@ async def test_headers_of_the_manifest_override_defaults() -> None:
         )
     lines = asked[0].decode().split("\r\n")
     assert lines[0] == "GET /a%20b?c=%C3%A9 HTTP/1.1"
-    assert "host: web.example" in lines
-    assert [line for line in lines if line.startswith(("X:", "Host:"))] == ["X: 1", "X: 2"]
+    assert [line for line in lines if line.startswith(("X:", "Host:"))] == [
+        "Host: web.example",
+        "X: 1",
+        "X: 2",
+    ]
     assert any(line.startswith("User-Agent: kube-probe/") for line in lines)
 
 

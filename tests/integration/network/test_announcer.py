@@ -158,7 +158,7 @@ async def test_one_agent_of_a_machine_holds_while_the_loop_stands_still_and_says
 async def test_the_address_and_the_health_check_follow_the_local_endpoint(host: Host) -> None:
     async def health(number: int) -> tuple[int, int]:
         reader, writer = await asyncio.open_connection(f"127.0.0.{number}", 30500)
-        writer.write(b"GET /healthz HTTP/1.1\r\n\r\n")
+        writer.write(b"GET /healthz HTTP/1.0\r\n\r\n")
         head, body = (await reader.read()).split(b"\r\n\r\n")
         writer.close()
         return int(head.split()[1]), json.loads(body)["localEndpoints"]

@@ -5,7 +5,7 @@ import errno
 
 import pytest
 
-from orchestra.client.probing import Connect, encode_request, run_probe
+from orchestra.client.probing import Connect, run_probe
 from orchestra.objects.faults.traffic import Traffic, TrafficCounter
 from orchestra.pb.agent_v1_pb2 import ProbeQuery
 from orchestra.pb.faults_v1_pb2 import ProbeTarget, ReadProbeResponse, StartProbeRequest
@@ -15,10 +15,11 @@ OK = b"HTTP/1.1 200 OK\r\n\r\n"
 
 
 class Sink(asyncio.WriteTransport):
+    written = b""
     is_closed = False
 
-    def write(self, data: object) -> None:
-        pass
+    def write(self, data: bytes) -> None:
+        self.written += data
 
     def close(self) -> None:
         self.is_closed = True
@@ -58,7 +59,7 @@ async def probe(connect: Connect, path: str = "/", interval: float = 0.25) -> Tr
         (b"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 503 Busy\r\n\r\n", "status 503"),
         (b"", "no response"),
         (b"HTTP/1.1 200 OK\r\nA: b\r\n", "incomplete response"),
-        (b"SSH-2.0-x\r\n", "not an HTTP response"),
+        (b"SSH-2.0-x\r\n\r\n", "not an HTTP response"),
         pytest.param(b"HTTP/1.1 200 OK\r\n" + b"A: b\r\n" * 20_000, "response head too large", id="lines"),
         pytest.param(b"x" * 100_000, "response head too large", id="line"),
         (ConnectionRefusedError(errno.ECONNREFUSED, "call failed ('10.0.0.1', 80)"), "connection refused"),
@@ -88,8 +89,13 @@ async def test_requests_in_flight_are_bounded() -> None:
     assert (await probe(server(OK, 60), interval=0.001)).requests == 256
 
 
-def test_text_stays_text() -> None:
-    lines = encode_request("a\r\nb:80", "x y\r\nZ: é?a=%20").split(b"\r\n")
+async def test_text_stays_text() -> None:
+    sinks: list[Sink] = []
+    stop = asyncio.Event()
+    asyncio.get_running_loop().call_later(0.01, stop.set)
+    connect = server(OK, sinks=sinks)
+    await run_probe(connect, TrafficCounter(), host="a\r\nb:80", path="x y\r\nZ: é?a=%20", stop=stop)
+    lines = sinks[0].written.split(b"\r\n")
     assert lines[:2] == [b"GET /x%20y%0D%0AZ:%20%C3%A9?a=%20 HTTP/1.1", b"Host: a%0D%0Ab:80"]
 
 

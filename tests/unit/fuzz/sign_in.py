@@ -8,6 +8,7 @@ from contextlib import suppress
 from joserfc import jwt
 from joserfc.jwk import ECKey, RSAKey
 
+from orchestra.aio.http1 import RequestHead
 from orchestra.base.errors import Unauthorized, UsageError
 from orchestra.cli.sign_in.flows import redirect_query
 from orchestra.objects.cel import CostBudget, OutOfBudget
@@ -82,7 +83,7 @@ def appended_claims(data):
 
 
 def provider_documents(data):
-    redirect_query(data, "state")
+    redirect_query(RequestHead("GET", data.decode("latin-1"), {}), "state")
     if (document := json_object(data)) is not None:
         # joserfc warns of a short key.
         with warnings.catch_warnings(action="ignore"):
@@ -105,6 +106,6 @@ _DISCOVERY = {"issuer": "https://a.example", "jwks_uri": "https://[::1]:443/k", 
 SEEDS = (
     (id_tokens, [_TOKEN.text.encode(), json.dumps(_CLAIMS).encode(), b'{"alg":"RS256","kid":"k","typ":"a","x5c":[],"jwk":{}}']),
     (appended_claims, [user_info.append_claims("a.b.c", _APPENDED, [b"key"]).encode()]),
-    (provider_documents, [json.dumps(_KEY_SET).encode(), json.dumps(_DISCOVERY).encode(), b"GET /?state=state&code=a HTTP/1.1"]),
+    (provider_documents, [json.dumps(_KEY_SET).encode(), json.dumps(_DISCOVERY).encode(), b"/?state=state&code=a"]),
     (authentication_files, [_FILE]),
 )  # fmt: skip

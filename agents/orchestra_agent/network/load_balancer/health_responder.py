@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 _REQUEST_BYTES_MAX: Final = 8 << 10
 _REQUEST_TIMEOUT_S: Final = 5.0
 _CLIENTS_MAX: Final = 64
-_CLIENT_ERRORS: Final = (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError)
 
 
 class HealthResponse(NamedTuple):
@@ -58,36 +57,22 @@ class HealthResponder:
             del self._clients[oldest]
             oldest.close()
         self._clients[writer] = None
+        # Imported lazily, so that an agent that gets no health checks does not load h11.
+        from orchestra.aio.http1 import BadHead, ServerConnection
+
+        http = ServerConnection(reader.read, _REQUEST_BYTES_MAX)
         try:
-            # The HTTP library h11 only encodes the response. Its parser would refuse some requests that load
-            # balancers send, such as HTTP/1.1 without a Host header.
             async with asyncio.timeout(_REQUEST_TIMEOUT_S):
-                request = await reader.readuntil(b"\r\n\r\n")
-            request_line = request.decode("latin-1").partition("\r\n")[0]
-            method, _, rest = request_line.partition(" ")
-            target = rest.partition(" ")[0]
-            path = target.partition("?")[0]
+                request = await http.read_request()
             if not writer.is_closing():
-                writer.write(_encoded(reply(path), with_body=method != "HEAD"))
-        except _CLIENT_ERRORS:
+                status, body, content_type, further_headers = reply(request.target.partition("?")[0])
+                headers = {"Content-Type": content_type, "X-Content-Type-Options": "nosniff"}
+                writer.write(http.response(status, headers | dict(further_headers), body.encode()))
+        except BadHead as error:
+            if not writer.is_closing():
+                writer.write(http.text(error.status, str(error)))
+        except OSError:
             writer.transport.abort()
         finally:
             self._clients.pop(writer, None)
             writer.close()
-
-
-def _encoded(reply: HealthResponse, *, with_body: bool) -> bytes:
-    # Imported lazily, so that an agent that gets no health checks does not load it.
-    import h11
-
-    body = reply.body.encode()
-    headers = [
-        ("Content-Type", reply.content_type),
-        ("X-Content-Type-Options", "nosniff"),
-        *reply.headers,
-        ("Content-Length", str(len(body))),
-        ("Connection", "close"),
-    ]
-    response = h11.Response(status_code=reply.status.value, reason=reply.status.phrase, headers=headers)
-    head = h11.Connection(h11.SERVER).send(response)
-    return head + body if with_body else head

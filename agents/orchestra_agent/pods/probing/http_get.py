@@ -28,6 +28,8 @@ _USER_AGENT = f"kube-probe/{KUBERNETES_VERSION.rpartition('.')[0]}"
 _READ_BYTES = 16 << 10
 # The characters that have to be percent-encoded in a request's path: spaces, and all but printable ASCII.
 _UNSAFE = re.compile(r"[^!-~]")
+_OWN_HEADERS = ("host", "content-length", "transfer-encoding")
+_NO_LINE_BREAKS = str.maketrans("", "", "\r\n")
 _HEAD_END = re.compile(rb"\r?\n\r?\n")
 _LOCATION = re.compile(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 
@@ -120,9 +122,10 @@ class _Response:
     def _parse_head(self, head: bytes) -> None:
         import h11
 
-        self._http = h11.Connection(h11.CLIENT)
-        # h11 parses a response only after it has seen a request, of which only the method matters. Give it a
-        # dummy request, because it would refuse some of the `httpHeaders` that the real one may have.
+        from orchestra.aio.http1 import Connection
+
+        self._http = Connection(h11.CLIENT)
+        # Each head gets a new parser, which must have seen a request. Only its method matters.
         self._http.send(h11.Request(method="GET", target="/", headers=[("Host", "")]))
         self._http.receive_data(head)
         try:
@@ -222,19 +225,30 @@ async def _exchange_over_tls(
 
 
 def _request(url: ProbeUrl, headers: Sequence[tuple[str, str]]) -> bytes:
-    """Builds the request. The manifest's `headers` replace the defaults, and an empty value removes one."""
+    """Builds the request. The manifest's `headers` replace the defaults, and an empty value removes one.
+
+    As with Go's client, it has exactly one Host, and announces no body. Raises: HttpFailure.
+    """
+    import h11
+
+    host = next((value for name, value in headers if name.lower() == "host"), "") or url.authority
     custom_names = {name.lower() for name, _ in headers}
     defaults: Mapping[str, str] = {
-        "Host": url.authority,
         "User-Agent": _USER_AGENT,
         "Accept": "*/*",
         "Connection": "close",
     }
-    all_headers = [(name, value) for name, value in defaults.items() if name.lower() not in custom_names]
-    all_headers += [(name, value) for name, value in headers if value]
+    all_headers = [("Host", host)]
+    all_headers += [(name, value) for name, value in defaults.items() if name.lower() not in custom_names]
+    all_headers += [(name, value) for name, value in headers if value and name.lower() not in _OWN_HEADERS]
+    fields = [
+        (name.encode(), value.translate(_NO_LINE_BREAKS).encode().strip()) for name, value in all_headers
+    ]
     path = _UNSAFE.sub(lambda match: "".join(f"%{byte:02X}" for byte in match[0].encode()), url.path)
-    lines = [f"GET {path} HTTP/1.1", *(f"{name}: {value}" for name, value in all_headers)]
-    return ("\r\n".join(line.replace("\r", "").replace("\n", "") for line in lines) + "\r\n\r\n").encode()
+    try:
+        return h11.Connection(h11.CLIENT).send(h11.Request(method="GET", target=path, headers=fields))
+    except h11.LocalProtocolError as error:
+        raise HttpFailure(f"net/http: invalid header field: {error}") from None
 
 
 async def get(

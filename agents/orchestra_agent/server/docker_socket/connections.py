@@ -4,9 +4,11 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from orchestra.aio.actor import Actor
+from orchestra.aio.http1 import BadHead, ServerConnection
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, NotFound, TooManyRequests
 from orchestra.base.log import get_logger
@@ -25,6 +27,7 @@ _ACCEPT_RETRY_SECONDS: Final = 1.0
 # A client that is still sending a refused request would miss the response if the connection were closed.
 _LINGER_SECONDS: Final = 2.0
 _LINGER_BYTES_MAX: Final = 1 << 20
+_HEAD_BYTES_PER_UNIT: Final = 512
 _STATUSES: Final = ((BadRequest, 400), (Forbidden, 403), (NotFound, 404), (TooManyRequests, 429))
 
 
@@ -64,8 +67,12 @@ class PodSocket(Actor):
             while True:
                 connection = await self._accept()
                 if len(self.connections) >= CONNECTIONS_MAX or not self._has_room():
+                    read = partial(asyncio.get_running_loop().sock_recv, connection)
+                    http = ServerConnection(read, HEAD_BYTES_MAX)
                     with connection, contextlib.suppress(OSError):
-                        connection.send(error_response(429, "too many connections are open: close some"))
+                        connection.send(
+                            error_response(http, 429, "too many connections are open: close some")
+                        )
                     continue
                 task = tasks.create_task(self._serve(connection), name="docker-socket")
                 self.connections.add(task)
@@ -83,32 +90,38 @@ class PodSocket(Actor):
                 return connection
 
     async def _serve(self, connection: socket.socket) -> None:
-        with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+        with contextlib.suppress(OSError):
             reader, writer = await asyncio.open_unix_connection(sock=connection, limit=HEAD_BYTES_MAX)
             # With this, `drain` returns only once everything is sent.
             writer.transport.set_write_buffer_limits(0)
+            http = ServerConnection(partial(self._read, reader), HEAD_BYTES_MAX)
             try:
-                while await self._serve_request(reader, writer):
+                while await self._serve_request(http, reader, writer):
                     continue
                 writer.write_eof()
                 await self._linger(reader)
             finally:
                 writer.transport.abort()
 
-    async def _serve_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    async def _read(self, reader: asyncio.StreamReader, size: int) -> bytes:
+        data = await reader.read(size)
+        await self._throttle.spend(len(data) / _HEAD_BYTES_PER_UNIT)
+        return data
+
+    async def _serve_request(
+        self, http: ServerConnection, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> bool:
         """Waits for a request, and answers it. Returns whether to wait for another."""
         try:
             async with asyncio.timeout(_IDLE_SECONDS):
-                head = await reader.readuntil(b"\r\n\r\n")
-            await self._throttle.spend(1 + len(head) // 1024)
-            request = parse_request(head)
-        except asyncio.LimitOverrunError:
-            writer.write(error_response(431, f"the request has more than {HEAD_BYTES_MAX} bytes of headers"))
+                request = parse_request(await http.read_request())
+        except (BadHead, BadRequest) as error:
+            writer.write(
+                error_response(http, error.status if isinstance(error, BadHead) else 400, str(error))
+            )
             return False
-        except BadRequest as error:
-            writer.write(error_response(400, error.message))
-            return False
-        reply = Reply(request, reader, writer, self._throttle)
+        await self._throttle.spend(1)
+        reply = Reply(http, reader, writer, self._throttle)
         try:
             await self._endpoints.answer(request, reply)
         except ApiError as error:
@@ -117,7 +130,7 @@ class PodSocket(Actor):
                 return False
             status = next((status for kind, status in _STATUSES if isinstance(error, kind)), 503)
             await reply.send(encode({"message": error.message}), status=status)
-        return reply.keeps_alive
+        return http.keeps_alive
 
     async def _linger(self, reader: asyncio.StreamReader) -> None:
         remaining = _LINGER_BYTES_MAX

@@ -6,12 +6,17 @@ import json
 from collections.abc import AsyncGenerator
 from typing import Final
 
+from orchestra.aio.http1 import ServerConnection
 from orchestra.aio.waiting import first_of
-from orchestra_agent.server.http.messages import Request, Response, format_head
 
 API_VERSION: Final = "1.48"
 JSON: Final = "application/json"
-_HEADERS: Final = {"Api-Version": API_VERSION, "Docker-Experimental": "false", "Ostype": "linux"}
+_HEADERS: Final = {
+    "Api-Version": API_VERSION,
+    "Docker-Experimental": "false",
+    "Ostype": "linux",
+    "X-Content-Type-Options": "nosniff",
+}
 # How long a client may take to read a response, or one piece of a stream.
 _WRITE_SECONDS: Final = 60.0
 # A unit of cost is about the work for a small request. This rate takes about a tenth of a core.
@@ -37,46 +42,39 @@ def encode(document: object) -> bytes:
     return json.dumps(document, separators=(",", ":")).encode() + b"\n"
 
 
-def error_response(status: int, message: str) -> bytes:
+def error_response(http: ServerConnection, status: int, message: str) -> bytes:
     """Returns a whole response, after which the connection is closed."""
-    body = encode({"message": message})
-    return (
-        format_head(Response(status, body, JSON, headers=_HEADERS), keeps_alive=False, is_chunked=False)
-        + body
-    )
+    return http.response(status, {"Content-Type": JSON, **_HEADERS}, encode({"message": message}))
 
 
 class Reply:
     """The response to one request. Its methods raise OSError if the client has gone, or does not read."""
 
     def __init__(
-        self, request: Request, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, throttle: Throttle
+        self,
+        http: ServerConnection,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        throttle: Throttle,
     ) -> None:
-        self._request = request
+        self._http = http
         self._reader = reader
         self._writer = writer
         self._throttle = throttle
         self.has_begun = False
-        # Whether the connection may carry another request.
-        self.keeps_alive = request.keeps_alive
 
     async def send(self, body: bytes, content_type: str = JSON, status: int = 200) -> None:
         self.has_begun = True
-        response = Response(status, body, content_type, headers=_HEADERS)
-        head = format_head(response, keeps_alive=self.keeps_alive, is_chunked=False)
-        await self._write(head if self._request.method == "HEAD" else head + body)
+        headers = {"Content-Type": content_type, **_HEADERS}
+        await self._write(self._http.response(status, headers, body, close=False))
 
     async def stream(
         self, pieces: AsyncGenerator[bytes, None], content_type: str, *, is_endless: bool
     ) -> None:
         """Sends a body of unknown length. After an error from `pieces`, the body is left incomplete."""
         self.has_begun = True
-        self.keeps_alive = False
         async with contextlib.aclosing(pieces):
-            response = Response(200, pieces, content_type, headers=_HEADERS)
-            await self._write(
-                format_head(response, keeps_alive=False, is_chunked=self._request.accepts_chunks)
-            )
+            await self._write(self._http.head(200, {"Content-Type": content_type, **_HEADERS}))
             if is_endless:
                 # Otherwise a quiet stream would outlast its client.
                 await first_of(self._copy(pieces), self._reader.read(1))
@@ -84,12 +82,9 @@ class Reply:
                 await self._copy(pieces)
 
     async def _copy(self, pieces: AsyncGenerator[bytes, None]) -> None:
-        is_chunked = self._request.accepts_chunks
         async for piece in pieces:
-            if piece:
-                await self._write(b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
-        if is_chunked:
-            await self._write(b"0\r\n\r\n")
+            await self._write(self._http.piece(piece))
+        await self._write(self._http.end())
 
     async def _write(self, data: bytes) -> None:
         self._writer.write(data)

@@ -1,26 +1,20 @@
-"""Parses the requests of the kubelet's API, and formats the heads of its responses. It does no I/O.
-
-The API needs only a small part of HTTP/1.1, because no request has a body that it reads. aiohttp is not used,
-because it would add a quarter to the memory of each agent that is scraped. Source: RFC 9112.
-"""
+"""The requests and responses of the kubelet's API and of Docker's socket."""
 
 import re
 from collections.abc import AsyncGenerator, Mapping
-from http import HTTPStatus
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import unquote
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects.query_parameters import Query
 
+if TYPE_CHECKING:
+    from orchestra.aio.http1 import RequestHead
+
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"
 # The limit on the request line and all headers together.
 HEAD_BYTES_MAX: Final = 32 << 10
 _TARGET_CHARS_MAX: Final = 8 << 10
-_HEADERS_MAX: Final = 100
-_TOKEN: Final = r"[-!#$%&'*+.^_`|~0-9A-Za-z]+"
-_REQUEST_LINE: Final = re.compile(rf"({_TOKEN}) (\S+) HTTP/1\.([01])")
-_HEADER: Final = re.compile(rf"({_TOKEN}):([^\x00\r\n]*)")
 _TARGET: Final = re.compile(r"/[!-~]*")
 
 
@@ -34,10 +28,6 @@ class Request(NamedTuple):
     accepts_gzip: bool = False
     # The bearer token, or "".
     token: str = ""
-    # Whether the connection may carry another request afterwards.
-    keeps_alive: bool = False
-    # Whether the client understands the chunked transfer coding, which HTTP/1.0 lacks.
-    accepts_chunks: bool = True
     # Whether it has come through the masters' `nodes/proxy`.
     is_proxied: bool = False
     # The header Accept.
@@ -54,6 +44,16 @@ class Response(NamedTuple):
     # Further headers, by their names.
     headers: Mapping[str, str] = {}
 
+    @property
+    def all_headers(self) -> dict[str, str]:
+        encoding = {"Content-Encoding": "gzip"} if self.is_gzip else {}
+        return {
+            "Content-Type": self.content_type,
+            "X-Content-Type-Options": "nosniff",
+            **self.headers,
+            **encoding,
+        }
+
 
 def text_response(status: int, text: str) -> Response:
     """Returns a response with a message, which may quote the request."""
@@ -69,35 +69,15 @@ def parse_target(target: str) -> tuple[str, Query]:
     return unquote(path, errors="surrogateescape"), Query(query)
 
 
-def parse_request(head: bytes) -> Request:
-    """Parses a request line and headers, with the empty line after them. Raises: BadRequest."""
-    first, *lines = head.decode("latin-1").removesuffix("\r\n\r\n").split("\r\n")
-    request_line = _REQUEST_LINE.fullmatch(first)
-    if request_line is None:
-        raise BadRequest("the request is not HTTP/1.1")
-    if len(lines) > _HEADERS_MAX:
-        raise BadRequest(f"the request has more than {_HEADERS_MAX} headers")
-    headers: dict[str, str] = {}
-    for line in lines:
-        header = _HEADER.fullmatch(line)
-        if header is None:
-            raise BadRequest("a header is malformed")
-        name = header[1].lower()
-        value = header[2].strip(" \t")
-        headers[name] = f"{headers[name]},{value}" if name in headers else value
-    method, target, minor_version = request_line.groups()
-    scheme, _, token = headers.get("authorization", "").partition(" ")
-    # A body is never read, so it must not be mistaken for the next request.
-    has_body = "transfer-encoding" in headers or headers.get("content-length", "0") != "0"
-    wants_close = "close" in headers.get("connection", "").lower()
+def parse_request(head: "RequestHead") -> Request:
+    """Raises: BadRequest."""
+    scheme, _, token = head.headers.get("authorization", "").partition(" ")
     return Request(
-        method,
-        *parse_target(target),
-        accepts_gzip=_accepts_gzip(headers.get("accept-encoding", "")),
+        head.method,
+        *parse_target(head.target),
+        accepts_gzip=_accepts_gzip(head.headers.get("accept-encoding", "")),
         token=token if scheme.lower() == "bearer" else "",
-        keeps_alive=minor_version == "1" and not has_body and not wants_close,
-        accepts_chunks=minor_version == "1",
-        accept=headers.get("accept", ""),
+        accept=head.headers.get("accept", ""),
     )
 
 
@@ -108,18 +88,3 @@ def _accepts_gzip(header: str) -> bool:
             # The weight 0 refuses the coding.
             return not weight or bool(weight.strip("0."))
     return False
-
-
-def format_head(response: Response, *, keeps_alive: bool, is_chunked: bool) -> bytes:
-    """Returns the status line and the headers, with the empty line after them."""
-    headers = {"Content-Type": response.content_type, "X-Content-Type-Options": "nosniff", **response.headers}
-    if isinstance(response.body, bytes):
-        headers["Content-Length"] = str(len(response.body))
-    if is_chunked:
-        headers["Transfer-Encoding"] = "chunked"
-    if response.is_gzip:
-        headers["Content-Encoding"] = "gzip"
-    if not keeps_alive:
-        headers["Connection"] = "close"
-    fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    return f"HTTP/1.1 {response.status} {HTTPStatus(response.status).phrase}\r\n{fields}\r\n".encode()

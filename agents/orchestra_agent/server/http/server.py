@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
+from orchestra.aio.http1 import BadHead, ServerConnection
 from orchestra.aio.rpc.http2.certificates import authority_of
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import BadRequest, OrchestraError
@@ -22,7 +23,6 @@ from orchestra_agent.server.http.messages import (
     HEAD_BYTES_MAX,
     Request,
     Response,
-    format_head,
     parse_request,
     text_response,
 )
@@ -39,8 +39,6 @@ _IDLE_SECONDS: Final = 90.0
 # How long a client may take to read one piece of a response.
 _WRITE_SECONDS: Final = 60.0
 _CLOSE_SECONDS: Final = 2.0
-# The errors from a client that sends nothing or nonsense, or disconnects. OSError includes TLS errors.
-_CLIENT_ERRORS: Final = (OSError, asyncio.IncompleteReadError)
 
 
 class HttpsServer:
@@ -97,7 +95,8 @@ class HttpsServer:
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader(HEAD_BYTES_MAX)
         protocol = asyncio.StreamReaderProtocol(reader)
-        with contextlib.suppress(*_CLIENT_ERRORS):
+        # A client may send nothing or nonsense, or disconnect. OSError includes TLS errors and timeouts.
+        with contextlib.suppress(OSError):
             # From here on the transport owns the socket, and closes it.
             transport, _ = await loop.connect_accepted_socket(
                 lambda: protocol, _take(connection), ssl=context, ssl_handshake_timeout=_FIRST_REQUEST_SECONDS
@@ -107,8 +106,9 @@ class HttpsServer:
                 tls: ssl.SSLObject = transport.get_extra_info("ssl_object")
                 certificate = tls.getpeercert(binary_form=True) or b""
                 client = Client(address, certificate, authority_of(tls) or b"")
+                http = ServerConnection(reader.read, HEAD_BYTES_MAX)
                 timeout = _FIRST_REQUEST_SECONDS
-                while await self._serve_request(reader, writer, client, timeout):
+                while await self._serve_request(http, reader, writer, client, timeout):
                     timeout = _IDLE_SECONDS
                     # A scraper keeps its connection for weeks, so renewal cannot wait for a new one.
                     await self._tls_context()
@@ -119,30 +119,31 @@ class HttpsServer:
                 transport.abort()
 
     async def _serve_request(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, client: Client, timeout: float
+        self,
+        http: ServerConnection,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        client: Client,
+        timeout: float,
     ) -> bool:
         """Waits `timeout` seconds for a request, and answers it. Returns whether to wait for another."""
-        refusal: Response | None
         try:
             async with asyncio.timeout(timeout):
-                request = parse_request(await reader.readuntil(b"\r\n\r\n"))
-        except asyncio.LimitOverrunError:
-            refusal = text_response(431, f"the request has more than {HEAD_BYTES_MAX} bytes of headers\n")
-            await _write(writer, _whole(refusal))
-            return False
-        except BadRequest as error:
-            await _write(writer, _whole(text_response(400, f"{error}\n")))
+                request = parse_request(await http.read_request())
+        except (BadHead, BadRequest) as error:
+            await _write(writer, http.text(error.status if isinstance(error, BadHead) else 400, str(error)))
             return False
         refusal = await self._access.check(request, client) or self._prove()
         response = refusal or await self._answer(request)
+        headers = response.all_headers
         if isinstance(response.body, bytes):
-            keeps_alive = request.keeps_alive and refusal is None
-            body = b"" if request.method == "HEAD" else response.body
-            await _write(writer, format_head(response, keeps_alive=keeps_alive, is_chunked=False) + body)
-            return keeps_alive
+            await _write(
+                writer, http.response(response.status, headers, response.body, close=refusal is not None)
+            )
+            return http.keeps_alive
         async with contextlib.aclosing(response.body) as pieces:
-            await _write(writer, format_head(response, keeps_alive=False, is_chunked=request.accepts_chunks))
-            await first_of(_stream(writer, pieces, is_chunked=request.accepts_chunks), _wait_for_end(reader))
+            await _write(writer, http.head(response.status, headers))
+            await first_of(_stream(http, writer, pieces), _wait_for_end(reader))
         return False
 
     def _is_proven(self) -> bool:
@@ -164,11 +165,6 @@ def _take(connection: socket.socket) -> socket.socket:
     return socket.socket(fileno=connection.detach())
 
 
-def _whole(response: Response) -> bytes:
-    assert isinstance(response.body, bytes)
-    return format_head(response, keeps_alive=False, is_chunked=False) + response.body
-
-
 async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
     writer.write(data)
     async with asyncio.timeout(_WRITE_SECONDS):
@@ -176,18 +172,16 @@ async def _write(writer: asyncio.StreamWriter, data: bytes) -> None:
 
 
 async def _stream(
-    writer: asyncio.StreamWriter, pieces: AsyncGenerator[bytes, None], *, is_chunked: bool
+    http: ServerConnection, writer: asyncio.StreamWriter, pieces: AsyncGenerator[bytes, None]
 ) -> None:
     try:
         async for piece in pieces:
-            if piece:
-                await _write(writer, b"%x\r\n%b\r\n" % (len(piece), piece) if is_chunked else piece)
+            await _write(writer, http.piece(piece))
     except OrchestraError as error:
         # The missing last chunk tells the client that the body is incomplete.
         log.debug("a response of the kubelet's API was cut off", why=error)
         return
-    if is_chunked:
-        await _write(writer, b"0\r\n\r\n")
+    await _write(writer, http.end())
 
 
 async def _wait_for_end(reader: asyncio.StreamReader) -> None:

@@ -7,7 +7,7 @@ serves both HTTP/1.1 and HTTP/2. The server imports this module only when the fi
 import asyncio
 from typing import Any, Final, cast
 
-from aiohttp.http import HttpProcessingError, WSMsgType
+from aiohttp.http import HttpProcessingError, StreamWriter, WSMsgType
 from aiohttp.web import (
     BaseRequest,
     RequestHandler,
@@ -160,7 +160,7 @@ class _Request(HttpRequest):
             return await self._connection.switched.read(_CHUNK_BYTES)
         if self._expects_continue:
             self._expects_continue = False
-            self._transport().write(b"HTTP/1.1 100 Continue\r\n\r\n")
+            await self._send_informational("100 Continue", ())
         try:
             return await self._inner.content.readany()
         except (HttpProcessingError, RequestPayloadError) as error:
@@ -221,8 +221,12 @@ class _Request(HttpRequest):
         self.has_begun = True
         self._connection.switched = asyncio.StreamReader(_CHUNK_BYTES)
         self._connection.switched.set_transport(transport)
-        lines = "".join(f"{name}: {value}\r\n" for name, value in _headers(headers).items())
-        transport.write(f"HTTP/1.1 101 Switching Protocols\r\n{lines}\r\n".encode())
+        await self._send_informational("101 Switching Protocols", headers)
+
+    async def _send_informational(self, status: str, headers: Headers) -> None:
+        writer = StreamWriter(self._connection, asyncio.get_running_loop())
+        await writer.write_headers(f"HTTP/1.1 {status}", _headers(headers))
+        writer.send_headers()
 
     def _transport(self) -> asyncio.Transport:
         transport = self._inner.transport

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 import h11
 
+from orchestra.aio import http1
 from orchestra.aio.memory import release_memory_soon
 from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
 from orchestra.api.requests.outbound.dialer import BackgroundConnection
@@ -56,7 +57,7 @@ class HttpConnection:
         self.headers: Headers = ()
         # When its last response ended, by the event loop's clock. None before the first response.
         self.idle_since: float | None = None
-        self._http = h11.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
+        self._http = http1.Connection(h11.CLIENT, max_incomplete_event_size=_HEAD_BYTES_MAX)
         self._sender: asyncio.Task[None] | None = None
 
     @property

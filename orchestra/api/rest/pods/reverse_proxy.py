@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 import h11
 
+from orchestra.aio import http1
 from orchestra.aio.pipes import Pipe
 from orchestra.aio.rpc.web import Headers, HttpRequest
 from orchestra.aio.waiting import first_of
@@ -69,7 +70,7 @@ async def proxy_request(
     Raises: ApiError, and ConnectionError if the response is cut off.
     """
     request = call.request
-    http = h11.Connection(h11.CLIENT)
+    http = http1.Connection(h11.CLIENT)
     host = f"[{address}]" if ":" in address else address
     port = stream_request.port.port
     url_rewriter = UrlRewriter(

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from orchestra.aio.http1 import RequestHead
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.base.clock import ManualClock
 from orchestra_agent.server.http.access import AccessControl, Client, User
@@ -36,7 +37,7 @@ class Masters:
         return self.allows
 
     async def status(self, token: str = "good", client: Client = CLIENT) -> int:
-        request = parse_request(f"GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n".encode())
+        request = parse_request(RequestHead("GET", "/metrics", {"authorization": f"Bearer {token}"}))
         refusal = await self.control.check(request, client)
         return 200 if refusal is None else refusal.status
 
