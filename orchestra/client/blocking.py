@@ -17,6 +17,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from orchestra.aio.rpc.blocking import BlockingCallError, BlockingChannel
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.base.errors import Unavailable
+from orchestra.base.versions import OLDEST_PEER
 from orchestra.client.credentials import NO_CREDENTIALS, Credentials
 from orchestra.objects.kinds import BY_NUMBER, Kind, ObjectOrAnyT, ObjectT_co
 from orchestra.pb import PARSE_ERRORS
@@ -43,8 +44,9 @@ class BlockingReader:
     The methods are coroutines so that code written for Client can call them, but they block and never
     suspend.
 
-    A read raises BlockingCallError if it fails, if the result has a second page, or if the response has a
-    warning. The caller then repeats the read with a Client, which handles those cases.
+    A read raises BlockingCallError if it fails, if the result has a second page, if the response has a
+    warning, or if the master may be too old. The caller then repeats the read with a Client, which handles
+    those cases.
     """
 
     def __init__(self, target: str, credentials: Credentials = NO_CREDENTIALS) -> None:
@@ -150,9 +152,12 @@ class BlockingReader:
         return self._credentials.metadata()
 
     def _call(self, method: str, request: Message, response: _Response) -> _Response:
-        data, metadata = self._connected().unary(
+        channel = self._connected()
+        data, metadata = channel.unary(
             f"/orchestra.api.v1.Objects/{method}", request.SerializeToString(), self._metadata()
         )
+        if channel.announced_release is None or channel.announced_release < OLDEST_PEER:
+            raise BlockingCallError("the master may be too old")
         try:
             response.ParseFromString(data)
         except PARSE_ERRORS as error:

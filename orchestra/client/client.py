@@ -155,7 +155,7 @@ class Client(
         Raises: NotFound if the object does not exist, or if its kind has no such subresource.
         """
         request = api.GetRequest(namespace=namespace, name=name, subresource=subresource, **kind_fields(kind))
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Get, request, write=False, timeout=timeout
         )
         return from_envelope(answer, kind)
@@ -200,7 +200,7 @@ class Client(
     async def _page(
         self, kind: Kind[ObjectOrAnyT] | str, request: api.ListRequest, timeout: float | None
     ) -> ObjectList[ObjectOrAnyT]:
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.List, request, write=False, timeout=timeout
         )
         items = [from_envelope(item, kind) for item in answer.items]
@@ -277,7 +277,7 @@ class Client(
             dry_run=dry_run,
             field_manager=self._field_manager,
         )
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
         return self._remember_if_definition(from_envelope(answer, kind), dry_run)
@@ -303,7 +303,7 @@ class Client(
         if uid is not None:
             options.preconditions.uid = uid
         request = api.DeleteRequest(namespace=namespace, name=name, options=options, **kind_fields(kind))
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Delete, request, write=True, timeout=timeout
         )
         return from_envelope(answer.object, kind), answer.removed
@@ -328,7 +328,7 @@ class Client(
             field_selector=fields,
             options=_delete_options(propagation, grace_seconds, dry_run),
         )
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.DeleteCollection, request, write=True, timeout=timeout
         )
         return answer.count
@@ -338,7 +338,7 @@ class Client(
     ) -> autoscaling.Scale:
         """Returns the desired and the current number of replicas. Raises: NotFound, NotSupported."""
         request = api.GetRequest(namespace=namespace, name=name, **kind_fields(kind))
-        return await self._call(
+        return await self._connection.unary(
             lambda endpoint: endpoint.objects.GetScale, request, write=False, timeout=timeout
         )
 
@@ -363,7 +363,7 @@ class Client(
             dry_run=dry_run,
             field_manager=self._field_manager,
         )
-        return await self._call(
+        return await self._connection.unary(
             lambda endpoint: endpoint.objects.UpdateScale, request, write=True, timeout=timeout
         )
 
@@ -378,7 +378,7 @@ class Client(
         `ref` has the object's API group, kind, namespace and name. The result is a chain of causes, from the
         object down to a container, a node or a PersistentVolumeClaim.
 
-        Raises: NotFound; NotSupported if the masters are older than 0.5.0.
+        Raises: NotFound.
         """
         from orchestra.client.calls import insight
 
@@ -387,7 +387,7 @@ class Client(
     async def explain_url(self, url: str, *, timeout: float | None = None) -> "insight_pb.Explanation":
         """Like `explain`, but begins at the Ingress or Gateway API rules that match a URL or a host name.
 
-        Raises: NotFound if no Ingress or route has the host; NotSupported if the masters run 0.5.0 or older.
+        Raises: NotFound if no Ingress or route has the host.
         """
         from orchestra.client.calls import insight
 
@@ -396,13 +396,13 @@ class Client(
     async def notification_destinations(
         self, *, timeout: float | None = None
     ) -> "Sequence[insight_pb.Destination]":
-        """Returns what `orchestra notify list` shows. Raises: NotSupported with masters up to 0.6.0."""
+        """Returns what `orchestra notify list` shows."""
         from orchestra.client.calls import insight
 
         return (await insight.destinations(self._connection, timeout)).destinations
 
     async def exposure(self, *, timeout: float | None = None) -> "insight_pb.ExposureResponse":
-        """Returns what can be reached from where. Raises: NotSupported with masters up to 0.6.0."""
+        """Returns what can be reached from where."""
         from orchestra.client.calls import insight
 
         return await insight.exposure(self._connection, timeout)
@@ -416,7 +416,6 @@ class Client(
 
         namespace: "" means all namespaces.
         problems: how many descriptions of what is wrong to include, the worst first; up to 200. 0 means 20.
-        Raises: NotSupported if the masters are older than 0.5.0.
         """
         return (await self.overview(namespace, problems=problems, timeout=timeout)).summary
 
@@ -432,7 +431,6 @@ class Client(
         """Returns what `summary` does, and a card with the health and addresses of nodes and applications.
 
         nodes, applications: how many cards of each to include, the unhealthy ones first; up to 200.
-        Raises: NotSupported if the masters are older than 0.5.0.
         """
         from orchestra.client.calls import insight
         from orchestra.pb.insight_v1_pb2 import OverviewRequest

@@ -5,6 +5,7 @@ call has an `Attempts`, which decides whether and when it is retried.
 """
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Callable
 from functools import partial
@@ -19,8 +20,9 @@ from orchestra.aio.rpc.limits import FAILOVER_KEEPALIVE, UNARY_SECONDS_DEFAULT, 
 from orchestra.aio.rpc.metadata import HAS_OTHER_MASTERS, MASTER_TIME, WARNING, clock_ahead_ns
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error
-from orchestra.base.errors import ApiError, TooManyRequests, Unavailable, UsageError
+from orchestra.base.errors import ApiError, OrchestraError, TooManyRequests, Unavailable, UsageError
 from orchestra.base.log import get_logger
+from orchestra.base.versions import OLDEST_PEER, is_too_old, too_old_message
 from orchestra.client.authentication import Anonymous, Authentication
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -97,6 +99,8 @@ class Endpoint:
         self.metrics: MetricsAsyncStub = stub(
             self.channel, metrics.DESCRIPTOR.services_by_name["Metrics"], self.metadata
         )
+        # Whether the master is known to be new enough for this client.
+        self.is_new_enough = False
         self._calls_in_flight = 0
         # The callback of `retire`, until it has been called.
         self._on_idle: Callable[[Endpoint], None] | None = None
@@ -118,6 +122,22 @@ class Endpoint:
         if self._probe is not None:
             self._probe.cancel()
         await self.channel.close()
+
+    async def refuse_if_too_old(self, seconds: float | None) -> None:
+        """Raises OrchestraError for a master that would silently ignore parts of this client's requests.
+
+        Only a master that has not announced its release while connecting is asked for it.
+        """
+        # The call that follows meets the same failure, and its caller knows whether to retry.
+        with contextlib.suppress(CallError, TimeoutError):
+            async with asyncio.timeout(seconds):
+                release = await self.channel.announced_release()
+                if release is None or release < OLDEST_PEER:
+                    version = (await self.cluster.Version(api.VersionRequest())).version
+                    if is_too_old(version):
+                        refusal = too_old_message(f"the master at {self.address}", version)
+                        raise OrchestraError(f"{refusal}. Until then, use the client of the master's release")
+            self.is_new_enough = True
 
     def probe_liveness(self, silent: "Callable[[Endpoint], None]") -> None:
         """Sends a cheap call to the master. If the master does not answer in time, calls `silent(self)`."""
@@ -154,11 +174,6 @@ class Endpoint:
             on_idle = self._on_idle
             self._on_idle = None
             on_idle(self)
-
-    # Deprecated names of these methods, kept for programs that were written for earlier releases.
-    doubt = probe_liveness
-    began = call_began
-    ended = call_ended
 
 
 class Connection:
@@ -233,8 +248,19 @@ class Connection:
     async def endpoint(self, attempts: "Attempts") -> Endpoint:
         """Returns the endpoint in use. If there is none, connects to the master that answers first.
 
-        Raises: Unavailable when none answers before the attempts are over; UsageError after close().
+        Raises: Unavailable when none answers before the attempts are over; UsageError after close();
+            OrchestraError if the master is too old.
         """
+        endpoint = await self._chosen_endpoint(attempts)
+        while not endpoint.is_new_enough:
+            await endpoint.refuse_if_too_old(attempts.seconds_left())
+            if endpoint is self._endpoint:
+                break
+            # Another call has failed over meanwhile, or the client was closed.
+            endpoint = await self._chosen_endpoint(attempts)
+        return endpoint
+
+    async def _chosen_endpoint(self, attempts: "Attempts") -> Endpoint:
         loop = asyncio.get_running_loop()
         if self._endpoint is not None and loop is not self._loop:
             raise UsageError(
@@ -396,9 +422,6 @@ class Connection:
         if self._closing:
             await asyncio.wait(tuple(self._closing), timeout=CLOSE_SECONDS)
 
-    # An alias for programs that use the name of an earlier release.
-    leave = fail_over
-
 
 class Attempts:
     """Decides when a call is retried: at each address once without waiting, then with back-off.
@@ -463,15 +486,3 @@ class Attempts:
             return False
         await asyncio.sleep(wait)
         return True
-
-    # Aliases for programs that use the names of earlier releases.
-    after_limit = wait_after_rate_limit
-    again = wait_for_retry
-
-
-__all__ = ("RETRY_SECONDS_DEFAULT", "UNARY_SECONDS_DEFAULT", "Attempts", "Connection", "Endpoint")
-
-
-# Aliases for programs that use the names of earlier releases.
-DOUBT_SECONDS = PROBE_AFTER_SECONDS
-SIGN_SECONDS = PROBE_TIMEOUT_SECONDS

@@ -178,7 +178,3 @@ def _context_for(target: str, config: Config, environment: Mapping[str, str]) ->
     # addresses get no credentials, and not those of the current context, which may be for a remote cluster.
     is_local_cluster = all(map(is_loopback, addresses)) and not environment.get("ORCHESTRA_CONFIG")
     return Context() if is_local_cluster else current
-
-
-# The function's name in an earlier release, which users' programs may still import.
-of_context = credentials_of_context

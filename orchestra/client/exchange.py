@@ -58,7 +58,7 @@ class Exchange(Stream):
         self._request = request
         # None until the command has ended, and always for a port.
         self.exit_code: int | None = None
-        # What the agent has said about an attach. None for other streams, and from an agent of 0.6.0.
+        # What the agent has said about an attach. None for other streams.
         self.attached: streams.Attached | None = None
 
     async def __aenter__(self) -> Self:

@@ -63,9 +63,3 @@ def from_envelope(
     else:
         obj = unwrap(envelope)
     return obj
-
-
-# Aliases for programs that use the names of earlier releases.
-naming = kind_fields
-sent = to_envelope
-received = from_envelope

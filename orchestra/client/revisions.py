@@ -107,7 +107,3 @@ def annotations_after_undo(obj: ApiObject, old: Revision) -> dict[str, str]:
     unchanged = {key: value for key, value in obj.metadata.annotations.items() if not is_restored(key)}
     restored = {key: value for key, value in old.holder.metadata.annotations.items() if is_restored(key)}
     return unchanged | restored
-
-
-# The name of `find_revision` in Orchestra 0.5.0. Users' programs may still import it.
-numbered = find_revision

@@ -8,7 +8,6 @@ from typing import Any, Final, Generic, Self
 from orchestra.aio.rpc.contract import Call, CallError
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.client.calls.kinds import explain_old_master_error
 from orchestra.client.connection import Attempts, Connection, Endpoint
 from orchestra.client.requests import from_envelope
 from orchestra.client.types import EventType, WatchEvent
@@ -152,7 +151,7 @@ class Watch(Stream, Generic[ObjectT_co]):
         self._call = None
         if not isinstance(failed, Unavailable | DeadlineExceeded):
             self._closed = True
-            raise explain_old_master_error(failed)
+            raise failed
         await self._reconnect(failed)
 
     async def _reconnect(self, failed: Exception) -> None:

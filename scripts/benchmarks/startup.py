@@ -36,7 +36,7 @@ from scripts.benchmarks.reach import run_pod
 from scripts.harness.released_code import code_of, running_code_of
 from scripts.installer.programs import ROOT
 
-COMMIT = os.environ.get("ORCHESTRA_BENCH_COMMIT", "66dc0d2ba")
+COMMIT = os.environ.get("ORCHESTRA_BENCH_COMMIT", "57cbffd4c")
 ROUNDS = int(os.environ.get("ORCHESTRA_BENCH_ROUNDS", "15"))
 _ROUND_SECONDS = 300
 _POLL_SECONDS = 0.005

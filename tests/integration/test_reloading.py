@@ -128,10 +128,9 @@ async def test_a_master_takes_audit_settings_and_limits(tmp_path):
         await check_limits(daemon, master)
 
 
-@pytest.mark.parametrize(("processes", "notices"), [(1, 0), (3, 1), ("auto", 1)])
-async def test_the_setting_processes_is_accepted_with_a_notice(tmp_path, processes, notices):
-    async with started("master", tmp_path, {"listen": "127.0.0.1:0", "processes": processes}) as daemon:
-        assert daemon.log.read_text().count("`processes` has no effect") == notices
+async def test_a_file_may_have_the_key_processes_which_installers_have_written(tmp_path):
+    async with started("master", tmp_path, {"listen": "127.0.0.1:0", "processes": "auto"}) as daemon:
+        assert "processes" not in daemon.log.read_text()
 
 
 async def test_an_agent_takes_labels_log_sizes_and_thresholds(tmp_path):

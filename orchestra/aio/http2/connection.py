@@ -62,7 +62,7 @@ class Http2Connection:
         limits: Http2Limits = DEFAULT_LIMITS,
         memory: MemoryBudget | None = None,
         may_stall: bool = False,
-        local_socket: dict[int, int] | None = None,
+        server_settings: dict[int, int] | None = None,
     ) -> None:
         self._client = client
         self._limits = limits
@@ -73,7 +73,7 @@ class Http2Connection:
         elif memory is None:
             memory = MemoryBudget()
         self.sender = Sender(client, limits, memory, self._overhead)
-        extensions = {frames.MAY_STALL: 1} if may_stall else local_socket or {}
+        extensions = {frames.MAY_STALL: 1} if may_stall else server_settings or {}
         self.control = ControlFrames(client, limits, self.sender, self._overhead, extensions)
         self.streams = self.sender.streams
         # The latest gap in the IDs of the peer's streams: if it opens 3 and then 9, this is range(4, 9).

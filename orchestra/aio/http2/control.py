@@ -45,6 +45,8 @@ class ControlFrames:
         self.peer_may_stall = False
         # The server's values of the settings LOCAL_SOCKET.
         self.peer_local_socket: dict[int, int] = {}
+        # The server's setting RELEASE, as its major and minor number.
+        self.peer_release: tuple[int, int] | None = None
         # The highest ID of a stream that the peer has opened.
         self.last_peer_stream_id = 0
         # Some gRPC clients ping after each response, to measure bandwidth. Acknowledging each ping at once
@@ -128,6 +130,8 @@ class ControlFrames:
             self.peer_may_stall = bool(value) and not self._client
         elif setting in frames.LOCAL_SOCKET:
             self.peer_local_socket[setting] = value
+        elif setting == frames.RELEASE:
+            self.peer_release = divmod(value, 1 << 16)
         elif setting == frames.INITIAL_WINDOW_SIZE:
             self._sender.resize_windows(value)
         elif setting == frames.MAX_FRAME_SIZE:

@@ -46,6 +46,8 @@ MAX_HEADER_LIST_SIZE: Final = 0x6
 MAY_STALL: Final = 0xF0C0
 # Orchestra's own settings with which a master offers its local socket.
 LOCAL_SOCKET: Final = (0xF0C1, 0xF0C2, 0xF0C3)
+# Orchestra's own setting with a server's release: the major number in the upper 16 bits, the minor one below.
+RELEASE: Final = 0xF0C4
 
 # A frame header: the 24-bit length and the 8-bit type as one number, the flags, and the stream ID.
 HEADER: Final = struct.Struct(">IBI")

@@ -39,17 +39,12 @@ def _plain(host: str) -> str:
     return host.strip("[]").partition("%")[0].removeprefix("::ffff:")
 
 
-def arrival_of(context: Context, master: str, *, is_relayed: bool) -> Arrival:
-    """Returns how a call has arrived. `master` is this master's name, or "" if that is unknown.
-
-    `is_relayed` means that another master has passed the call on. One before 0.6.0 sends no addresses.
-    """
+def arrival_of(context: Context, master: str) -> Arrival:
+    """Returns how a call has arrived. `master` is this master's name, or "" if that is unknown."""
     passed_on = str(dict(context.invocation_metadata()).get(ARRIVAL, ""))
     if passed_on:
         found = Arrival(*passed_on[:512].split(",", 2))
         return found._replace(master=found.master or master)
-    if is_relayed:
-        return Arrival()
     peer = context.peer()
     if peer.startswith("unix:"):
         return Arrival(_LOOPBACK, _LOOPBACK, master)

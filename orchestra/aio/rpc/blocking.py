@@ -141,6 +141,11 @@ class BlockingChannel:
         """The connection, if it is at a master's local socket."""
         return self._socket if self._socket.family == socket.AF_UNIX else None
 
+    @property
+    def announced_release(self) -> tuple[int, int] | None:
+        """The release in the server's HTTP/2 settings, which arrive before its first response."""
+        return self._http2.control.peer_release
+
     def close(self) -> None:
         self._socket.close()
 

@@ -259,6 +259,13 @@ class Channel(Protocol):
         """Returns once the channel is connected. Raises: ConnectionRefusedError if an attempt fails."""
         ...
 
+    async def announced_release(self) -> tuple[int, int] | None:
+        """Connects, and returns the release in the server's HTTP/2 settings. Raises: CallError.
+
+        It is None for a master of 0.7.0, and with grpcio, which does not show the settings.
+        """
+        ...
+
     async def wait_until_unresponsive(self) -> None:
         """Keeps pinging the server, and returns once a ping has been unanswered for too long.
 

@@ -132,7 +132,7 @@ class AgentsService:
         # The follower that relays this session to this master, or "" if the agent calls directly.
         relayed_by = metadata.get(FORWARDED_BY, "")
         is_held = RELAY_VIA_FOLLOWER in metadata
-        arrival = arrival_of(context, self._name, is_relayed=bool(relayed_by))
+        arrival = arrival_of(context, self._name)
         if self._ping_timeout_ms and not relayed_by:
             context.origin().ping_timeout_ms_min = self._ping_timeout_ms
         if is_held:

@@ -239,7 +239,7 @@ class Update:
         """Lets a restore return the project's files to their folder."""
         client = self.deployed.client
         origin = origin_of(secret)
-        # Earlier masters keep it for anybody, also when the files change.
+        # Masters of 0.7.0 keep it for anybody, also when the files change.
         if origin and release_of((await client.version()).version) >= (0, 8):
             mount_point = mount_point_of(PurePosixPath(origin.folder), read_mounts())
             record = namespace_record(secret, origin._replace(mount_point=str(mount_point)))

@@ -9,7 +9,6 @@ from orchestra.cli.compose.projects import find_project
 from orchestra.cli.errors import format_error
 from orchestra.cli.pods.terminal import run_exchange, stdin_descriptor, terminal_size
 from orchestra.cli.session import Session
-from orchestra.objects.pods.readiness import health_condition
 
 # The exit code of Docker, and of shells, for a command that cannot be started.
 _CANNOT_RUN: Final = 126
@@ -29,13 +28,6 @@ async def run_exec(session: Session) -> int:
         state = f": it is {candidates[0].state}" if candidates else ""
         raise OrchestraError(f'the container{which} of the service "{service}" is not running{state}')
     variables = variables_of(session)
-    # An agent that does not report health would silently ignore these settings.
-    has_old_agent = health_condition(container.pod, container.spec.name) is None
-    if has_old_agent and (options.user or options.workdir or variables):
-        raise OrchestraError(
-            f"{container.title} was started by an agent that is too old for -u, -w and -e: upgrade the node "
-            f"{container.pod.spec.nodeName}, and restart the service"
-        )
     stdin_fd = stdin_descriptor() if options.interactive and not options.detach else -1
     tty = wants_terminal(session, stdin_fd)
     exchange = session.client.exec(
@@ -56,12 +48,7 @@ async def run_exec(session: Session) -> int:
     try:
         if options.detach:
             async with exchange:
-                if exchange.exit_code is None:
-                    session.warn(
-                        f"warning: the agent of {container.pod.spec.nodeName} is too old for -d, so the "
-                        "command ends if it writes any output: upgrade it"
-                    )
-            return 0
+                return 0
         code = await run_exchange(session, exchange, stdin_fd, tty=tty)
     except BadRequest as error:
         session.warn_all(format_error(OrchestraError(error.message)))

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from orchestra.base.errors import Forbidden, NotFound, NotSupported
+from orchestra.base.errors import Forbidden, NotFound
 from orchestra.base.system.portability import IS_LINUX
 from orchestra.cli.compose.projects import DeployedProject
 from orchestra.compose.conversion import KINDS_IN_NAMESPACE, KINDS_OUTSIDE_NAMESPACE, NAMESPACE_LABEL, Target
@@ -86,7 +86,7 @@ async def _list_if_allowed(client: "Client", kind: Kind[ObjectT], labels: str = 
 async def _get_if_allowed(client: "Client", kind: Kind[ObjectT], name: str) -> ObjectT | None:
     try:
         return await client.get(kind, "", name)
-    except (Forbidden, NotFound, NotSupported):
+    except (Forbidden, NotFound):
         return None
 
 

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from orchestra.base.errors import OrchestraError, Reported
+from orchestra.base.errors import Reported
 from orchestra.cli.compose.node_images import NodeImages, PullFailure, digest_of
 from orchestra.cli.compose.projects import DeployedProject, progress_of
 from orchestra.cli.local.progress import ProgressPrinter
@@ -274,8 +274,6 @@ class _Provider:
         return bool(reference)
 
     def _remember(self, reference: str, image: pb.Image) -> None:
-        if not image.HasField("settings"):
-            raise OrchestraError(f"an agent is too old to report the VOLUMEs of {reference}: upgrade it")
         settings = image.settings
         self._facts[reference] = ImageFacts(
             tuple(settings.volumes), tuple(settings.exposed_ports), tuple(settings.health_test)

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.waiting import first_of, in_daemon_thread
 from orchestra.base.errors import ApiError, BadRequest, NotFound
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.cli.compose.control.watching import has_old_agent, key_of
+from orchestra.cli.compose.control.watching import key_of
 from orchestra.cli.compose.projects import DeployedProject, Workload
 from orchestra.cli.compose.workloads import is_finished, wanted_pods
 from orchestra.cli.session import Session
@@ -121,8 +121,6 @@ class ContainerLog:
 
     async def print_all_runs(self, *, follow: bool = False) -> None:
         """Prints the runs that the node still has. Raises: ApiError."""
-        if has_old_agent(self._container) and self._container.status.restartCount:
-            await self.print_previous_run()
         await self.print_run(follow=follow, all_runs=True)
 
     async def print_run(

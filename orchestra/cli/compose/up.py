@@ -112,7 +112,7 @@ async def run_up(session: Session) -> int:
         return await _AttachedRun(session, project, update, named, progress).run()
     await apply_with_progress(update, progress)
     if options.no_start:
-        await wait_until_created(update.deployed, update.services, progress)
+        await wait_until_created(update.deployed, update.services)
     else:
         await _finish(session, update, Expectations(needs_health=options.wait), progress)
     return 0

@@ -27,7 +27,7 @@ from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.compose.containers import ServiceContainer
 from orchestra.compose.conversion import SERVICE_LABEL
 from orchestra.objects.kinds import EVENT, POD, SERVICE
-from orchestra.objects.pods import readiness, start_order
+from orchestra.objects.pods import start_order
 from orchestra.objects.printers.ages import time_ns
 from orchestra.pb import core
 
@@ -73,7 +73,7 @@ async def wait_for_services(
         for status in verdict.reached:
             if printed.get(status.subject) != status.text:
                 printed[status.subject] = status.text
-                progress.say(f"{status.subject}  {status.text}{_old_agent_warning(status.container)}")
+                progress.say(f"{status.subject}  {status.text}")
         if verdict.failed or (verdict.pending and 0 < timeout_seconds < waited):
             progress.clear()
             raise Reported(await _report_lines(deployed, verdict, waited))
@@ -85,17 +85,6 @@ async def wait_for_services(
             more = f" (and {len(verdict.pending) - 1} more)" if len(verdict.pending) > 1 else ""
             progress.show(f"{first.subject}  {first.text}"[:100] + more)
         await asyncio.sleep(min(_POLL_SECONDS_MAX, _POLL_SECONDS + waited / 20))
-
-
-def _old_agent_warning(container: ServiceContainer | None) -> str:
-    if container is None or not container.is_running:
-        return ""
-    if readiness.health_condition(container.pod, container.spec.name) is not None:
-        return ""
-    return (
-        f", but the agent of {container.pod.spec.nodeName} is too old for Compose's users, health checks and "
-        "limits: upgrade it"
-    )
 
 
 async def _drop_other_dependencies(

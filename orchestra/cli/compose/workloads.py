@@ -1,8 +1,8 @@
-"""Deletes the workloads of a Compose project, and stops and starts them by removing their pods.
+"""Examines, applies and deletes the workloads of a Compose project.
 
-Stopping a container normally keeps its pod: see `control/stopping.py`. With an old agent, and in earlier
-releases, a *stopped* service instead keeps only its workload: a Deployment or a StatefulSet has zero
-replicas, a Job is suspended, and a DaemonSet selects no node.
+Stopping a container keeps its pod: see `control/stopping.py`. But a store may hold a *stopped* workload,
+which has no pod until `resume`: a Deployment or a StatefulSet has zero replicas, a Job is suspended, and a
+DaemonSet selects no node.
 """
 
 import asyncio
@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError, PreconditionFailed
 from orchestra.cli.compose.control.watching import pods_when
-from orchestra.cli.compose.projects import DeployedProject, Workload, is_stopped
+from orchestra.cli.compose.projects import DeployedProject, Workload
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.compose.conversion import SERVICE_LABEL
-from orchestra.compose.conversion.stopping import STOPPED, resume_patch
+from orchestra.compose.conversion.stopping import resume_patch
 from orchestra.compose.requests import JOB_LABELS
 from orchestra.objects.findings import deleted_claims
 from orchestra.objects.generic.templates import template_of
@@ -93,29 +93,9 @@ async def check_keeps_data(deployed: DeployedProject, objects: Sequence[ApiObjec
             raise OrchestraError(str(deleted_claims.finding_of(claim, pod)))
 
 
-async def stop(deployed: DeployedProject, workloads: Sequence[Workload], grace_seconds: int | None) -> None:
-    """Stops workloads, and waits until their containers have ended. Raises: OrchestraError."""
-    await _extend_grace_periods(deployed, workloads, grace_seconds)
-    for workload in workloads:
-        if is_stopped(workload) or is_finished(workload):
-            continue
-        if isinstance(workload, batch.Job):
-            spec: dict[str, object] = {"suspend": True}
-        elif isinstance(workload, apps.DaemonSet):
-            spec = {"template": {"spec": {"nodeSelector": {STOPPED: "true"}}}}
-        else:
-            spec = {"replicas": 0}
-        annotations = {STOPPED: str(wanted_pods(workload))}
-        await _patch(deployed, workload, {"metadata": {"annotations": annotations}, "spec": spec})
-    await _wait_until_pods_end(deployed, workloads, grace_seconds)
-
-
 async def resume(deployed: DeployedProject, workload: Workload, *, keeps_replicas: bool = False) -> None:
-    """Undoes `stop`. With `keeps_replicas`, the caller has set the number of replicas. Raises: ApiError."""
-    await _patch(deployed, workload, resume_patch(workload, keeps_replicas=keeps_replicas))
-
-
-async def _patch(deployed: DeployedProject, workload: Workload, patch: dict[str, object]) -> None:
+    """Starts a stopped workload. With `keeps_replicas`, the caller has set their number. Raises: ApiError."""
+    patch = resume_patch(workload, keeps_replicas=keeps_replicas)
     await deployed.client.patch(kind_of(workload), deployed.namespace, workload.metadata.name, patch, "merge")
 
 

@@ -28,7 +28,7 @@ from orchestra.cli.daemons.agent_flags import (
 )
 from orchestra.cli.daemons.flag_sources import FlagSources
 from orchestra.cli.session import Session
-from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, is_join_string, parse_join_string
+from orchestra.security.auth.tokens import JOIN_VARIABLE, JoinString, parse_join_string
 
 if TYPE_CHECKING:
     from orchestra_agent.settings import AgentSettings
@@ -80,9 +80,6 @@ def run_agent_command(session: Session) -> int:
     user_ids.resume_after_exec()
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
     options = config.options
-    if options.token and not is_join_string(options.token):
-        # Only a warning: Orchestra 0.3.0 accepted any text here, and its command lines must keep working.
-        session.warn("warning: --token is ignored: it takes the whole string of `orchestra token create`")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra_agent.agent import NamespacesAllowed
     from orchestra_agent.daemon.background_log import logging_in_background
@@ -245,8 +242,7 @@ def _reboot_command(options: Any) -> Sequence[str]:
 
 
 def _join_string(options: Any, given_flags: set[str]) -> JoinString | None:
-    token = options.token if is_join_string(options.token) else ""
-    text = options.join or token or os.environ.get(JOIN_VARIABLE, "")
+    text = options.join or options.token or os.environ.get(JOIN_VARIABLE, "")
     return parse_join_string(text) if text or "join" in given_flags else None
 
 

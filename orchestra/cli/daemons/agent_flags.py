@@ -249,7 +249,7 @@ FLAGS = (
         "again once the node has joined.",
         check=parse_join_string,
     ),
-    Flag("token", "The same as --join."),
+    Flag("token", "The same as --join.", check=parse_join_string),
     # Where pods get no IP addresses of their own, as with --network=host, they share the node's network. The
     # agent then picks a free port for each containerPort that has no hostPort, so that replicas on one node
     # do not collide. This is an Orchestra feature, and not Kubernetes' `hostNetwork`.

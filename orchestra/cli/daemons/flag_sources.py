@@ -42,6 +42,8 @@ FORBIDDEN_KEYS = {
     "config": "a configuration file cannot name another one",
     "reset": "--reset removes the node's data, so only the command line takes it",
 }
+# These are no flags, but installers have copied them from inventories into the files on hosts.
+_RETIRED_KEYS = ("processes",)
 _FILE_BYTES_MAX = 64 << 10
 _PARSE_TIMEOUT_SECONDS = 60
 
@@ -241,6 +243,8 @@ def _validated_entries(
     """Converts and validates entries, each an origin, a key and a value. Empty values count as unset."""
     found = {}
     for origin, key, value in entries:
+        if key in _RETIRED_KEYS:
+            continue
         if key not in flags:
             raise _error(origin, _unknown_key_message(key, flags))
         if key in FORBIDDEN_KEYS:

@@ -8,7 +8,6 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.base.errors import UsageError
-from orchestra.base.log import get_logger
 from orchestra.base.system.portability import is_terminal
 from orchestra.cli.command import Command
 from orchestra.cli.daemons.flag_sources import FlagSources
@@ -21,8 +20,6 @@ if TYPE_CHECKING:
     from orchestra.master.parts import MasterParts
     from orchestra_agent.faults.injector import FaultInjector
 
-log = get_logger("config")
-
 # The exit code after --follow-address has stopped the master: EX_TEMPFAIL of sysexits.h. It is not 0, so that
 # a service manager that restarts only after failures starts the master again too.
 _ADDRESS_CHANGED = 75
@@ -34,8 +31,6 @@ def run_master_command(session: Session) -> int:
         raise UsageError(f"master takes no arguments, got {session.arguments[0]!r}")
     sources = FlagSources("master", FLAGS, session.options, session.given_flags)
     config = DaemonConfiguration(sources, settings_of, RELOADABLE)
-    if config.options.processes != "1":
-        log.warning("the setting `processes` has no effect any more: a master is one process")
     from orchestra.aio.lifetime import run_until_stopped
     from orchestra.base.system import private_paths
     from orchestra.master.run import run_master

@@ -126,7 +126,6 @@ FLAGS = (
         type="duration",
         default=PROGRESS_SECONDS,
     ),
-    Flag("processes", "Has no effect: a master is one process.", default="1"),
     Flag(
         "history-interval",
         "How often the leader samples the usage of pods and nodes, for the dashboard's plots; 0: never.",

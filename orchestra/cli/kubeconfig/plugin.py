@@ -25,8 +25,7 @@ from orchestra.cli.kubeconfig.profiles import (
 )
 
 API_GROUP: Final = "client.authentication.k8s.io"
-# A kubeconfig sets this variable to the version of the ExecCredential that it expects. Kubeconfigs written by
-# Orchestra 0.5.0 do not set it, and expect v1.
+# A kubeconfig sets this variable to the version of the ExecCredential that it expects. The default is v1.
 VERSION_VARIABLE: Final = "ORCHESTRA_EXEC_CREDENTIAL_VERSION"
 _WAIT_SECONDS: Final = 30.0
 _ANSWER_BYTES_MAX: Final = 4096

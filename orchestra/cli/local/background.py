@@ -30,7 +30,7 @@ async def _run(data_dir: Path, verbosity: int, flags: ClusterFlags, stop: asynci
 
     async def work(haproxy: HAProxyProvider) -> None:
         record_cluster(cluster, flags, started_at, is_detached=True)
-        await supervise(cluster, haproxy, stop, needs_haproxy=True)
+        await supervise(cluster, haproxy, stop)
 
     return await run_and_report(cluster, progress, work)
 

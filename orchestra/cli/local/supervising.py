@@ -85,16 +85,12 @@ def remove_kubeconfig_entries(servers: Iterable[str], say: Callable[[str], None]
         remove_entries(KnownCluster(masters=list(servers)), say)
 
 
-async def supervise(
-    cluster: LocalCluster, haproxy: HAProxyProvider, stop: asyncio.Event, *, needs_haproxy: bool
-) -> None:
-    """Supervises the cluster until `stop` is set.
+async def supervise(cluster: LocalCluster, haproxy: HAProxyProvider, stop: asyncio.Event) -> None:
+    """Supervises the cluster until `stop` is set, and downloads HAProxy if a route needs it.
 
-    needs_haproxy: whether to download HAProxy, if the machine has none, once the cluster has a route.
     Raises: OrchestraError if so many masters fail to start that the others cannot run the cluster.
     """
-    work = [_provide_haproxy(cluster, haproxy)] if needs_haproxy else []
-    await first_of(stop.wait(), cluster.failed.wait(), *work)
+    await first_of(stop.wait(), cluster.failed.wait(), _provide_haproxy(cluster, haproxy))
     if cluster.failed.is_set():
         raise cluster.start_error()
 

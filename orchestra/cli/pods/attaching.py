@@ -26,7 +26,6 @@ class Attachment:
         self, session: Session, pod: core.Pod, container: str, *, stdin: bool, tty: bool, from_start: bool
     ) -> None:
         self._session = session
-        self._pod = pod
         self._stdin_fd = stdin_descriptor() if stdin else -1
         ephemeral = (each.ephemeralContainerCommon for each in pod.spec.ephemeralContainers)
         containers: list[core.Container | core.EphemeralContainerCommon]
@@ -52,21 +51,12 @@ class Attachment:
     async def __aexit__(self, *_: object) -> None:
         self._exchange.close()
 
-    @property
-    def has_old_agent(self) -> bool:
-        """Whether the node's agent reads the output from the log, and takes no signals."""
-        return self._exchange.attached is None
-
     async def run(self, beside: Callable[[], Awaitable[None]] | None = None) -> int | None:
         """Copies the streams. Returns the exit code, or None after a detach. Raises: OrchestraError."""
         attached = self._exchange.attached
-        if attached is None:
-            self._session.warn(
-                f"warning: the agent of {self._pod.spec.nodeName} is too old to deliver large output "
-                "completely: upgrade it"
-            )
+        assert attached is not None
         code = await copy_streams(self._session, self._exchange, self._stdin_fd, tty=self._tty, beside=beside)
-        if attached is not None and attached.lacks_start:
+        if attached.lacks_start:
             raise OrchestraError(
                 "the beginning of the output may be missing: the container's log was rotated before this "
                 "command could attach"

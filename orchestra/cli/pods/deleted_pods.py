@@ -2,7 +2,7 @@
 
 import shlex
 
-from orchestra.base.errors import ApiError, Forbidden, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, Forbidden, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.printing.tabs import align, printable
 from orchestra.cli.resources.arguments import select_built_in
@@ -37,13 +37,11 @@ async def find_deleted(session: Session, controller_uid: str = "") -> list[logs.
             labels=session.options.selector or "",
         )
     except ApiError as error:
-        if not is_requested:
-            if not isinstance(error, Forbidden | NotSupported):
-                session.warn(f"Warning: deleted pods were not searched: {error.message}")
-            return []
-        if isinstance(error, NotSupported):
-            raise OrchestraError("the masters are too old to find deleted pods: upgrade them") from None
-        raise
+        if is_requested:
+            raise
+        if not isinstance(error, Forbidden):
+            session.warn(f"Warning: deleted pods were not searched: {error.message}")
+        return []
     if found.missing_nodes:
         nodes = "1 node" if found.missing_nodes == 1 else f"{found.missing_nodes} nodes"
         session.warn(f"Warning: {nodes} could not be asked for the logs of deleted pods.")

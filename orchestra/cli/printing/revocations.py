@@ -72,8 +72,6 @@ def _user_notes(name: str, revocation: Revocation) -> Iterator[str]:
         return
     if not records[0].provider_user.seen_seconds:
         yield "The cluster has recorded no token with this name, so check its spelling, prefix and case."
-    if revocation.older_masters:
-        return
     yield (
         "The user's ID tokens, refresh tokens, dashboard sessions and open requests have ended, and so have "
         "the tokens from the user's `create token`. Nodes' kubelet ports follow within two minutes."

@@ -2,19 +2,17 @@
 
 Built-in kinds are known locally. The server is asked for its custom resources only if an argument needs them,
 which saves a request for most commands. The functions here take them as `custom`, a list with one `Kind` for
-each served version of each CustomResourceDefinition. A server that is too old to have custom resources
-answers that request with NotSupported.
+each served version of each CustomResourceDefinition.
 
 A `Kind` of a built-in type stands for the stored version. Each other version is a view: for example,
 `hpa.v1.autoscaling` names a view, whose `stored` is the `Kind` for autoscaling/v2.
 """
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from orchestra.base.errors import ApiError, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import ApiError, OrchestraError, UsageError
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import API_SERVICE, KINDS, Kind, kind_named
 from orchestra.objects.kinds.resources import Resource, view_named
@@ -89,12 +87,10 @@ async def with_custom_kinds(session: Session, look_up: Callable[[Sequence[Kind]]
         unknown = error
     try:
         custom = await session.custom_kinds()
-    except OrchestraError as error:
+    except OrchestraError:
         # A likely typo is reported even if the server cannot be reached.
         if unknown.suggestion:
             raise unknown from None
-        if isinstance(error, NotSupported):
-            raise UsageError(f"{unknown}; {error}") from None
         raise
     try:
         return look_up(custom)
@@ -125,8 +121,7 @@ def use_kubectl_hint(versions: Sequence[str]) -> str:
 async def select_with_custom_kinds(session: Session, arguments: Sequence[str]) -> Selection:
     """Like `select`, but asks the server for its custom kinds if the arguments may name any."""
     if arguments and "all" in arguments[0].partition("/")[0].split(","):
-        with suppress(NotSupported):
-            return select(arguments, await session.custom_kinds())
+        return select(arguments, await session.custom_kinds())
     return await with_custom_kinds(session, partial(select, arguments))
 
 

@@ -8,7 +8,6 @@ dictionary by a ParsedObject.
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, cast
 
-from orchestra.base.errors import NotSupported
 from orchestra.cli.resources.arguments import aggregated_versions, use_kubectl_hint
 from orchestra.cli.resources.files import LoadedManifests, load
 from orchestra.cli.session import Session
@@ -17,7 +16,6 @@ from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, KINDS, Kind, kind_of
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.manifests import ManifestObject
-from orchestra.objects.network import gateways
 from orchestra.pb import api_v1_custom_pb2 as api
 from orchestra.pb import meta
 
@@ -61,20 +59,15 @@ async def load_with_custom_kinds(
     if needed_types := {_api_version_and_kind(obj) for obj in loaded.objects if isinstance(obj, dict)}:
         aggregated: Sequence[str] = ()
         kinds = defined_kinds(loaded)
-        remedy = "apply its CustomResourceDefinition first"
         if loaded.by_name or needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
-            try:
-                served = await session.custom_kinds()
-                # If the manifests and the server both define a kind, the earlier entry in `kinds` is used. A
-                # lookup by name needs the server's definition. Other verbs need the one in the manifests,
-                # which is about to be applied.
-                kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
-            except NotSupported as error:
-                # The server does not support custom resources.
-                remedy = error.message
+            served = await session.custom_kinds()
+            # If the manifests and the server both define a kind, the earlier entry in `kinds` is used. A
+            # lookup by name needs the server's definition. Other verbs need the one in the manifests,
+            # which is about to be applied.
+            kinds = [*served, *kinds] if loaded.by_name else [*kinds, *served]
         if needed_types - {(kind.api_version, kind.kind) for kind in kinds}:
             aggregated = await aggregated_versions(session)
-        resolve_custom_objects(loaded, kinds, remedy, aggregated)
+        resolve_custom_objects(loaded, kinds, "apply its CustomResourceDefinition first", aggregated)
     return loaded
 
 
@@ -142,7 +135,4 @@ def _unknown_type_error(source: ManifestObject, kinds: Sequence[Kind], remedy: s
         return str(source.problem(("kind",), f'unknown kind "{name}", did you mean "{by_word[near]}"?'))
     if any(kind.is_built_in for kind in same_group_kinds):
         return str(source.problem(("kind",), f'unknown kind "{name}" (see orchestra api-resources)'))
-    if group == gateways.GROUP and not same_group_kinds:
-        # The masters are of a release that does not bundle the Gateway API's definitions.
-        remedy = f"install the Gateway API first: {gateways.INSTALL_COMMAND}"
     return str(source.problem(("kind",), f'unknown kind "{name}" in {api_version}: {remedy}'))

@@ -92,12 +92,10 @@ async def list_all(session: Session, kinds: Sequence[Kind], namespace: str) -> F
                 )
             ).items
         except (NotFound, Forbidden) as error:
-            # The argument `all` skips a kind that an older server lacks. It also skips autoscalers and custom
-            # resources if listing them is forbidden: `all` did not include them in Orchestra 0.4.0, so RBAC
-            # roles that were written for that release may not allow them.
-            may_be_unavailable = (
-                isinstance(error, NotFound) or kind is HORIZONTAL_POD_AUTOSCALER or not kind.is_built_in
-            )
+            # The argument `all` skips a custom kind that has just been deleted. It also skips autoscalers and
+            # custom kinds if listing them is forbidden, since a role for workloads often lacks them.
+            is_forbidden_autoscaler = kind is HORIZONTAL_POD_AUTOSCALER and isinstance(error, Forbidden)
+            may_be_unavailable = is_forbidden_autoscaler or not kind.is_built_in
             if may_be_unavailable and "all" in ",".join(session.arguments).split(","):
                 return ()
             raise

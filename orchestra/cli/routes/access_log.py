@@ -7,7 +7,7 @@ again every second, for the lines after each node's last one.
 import asyncio
 from datetime import UTC, datetime
 
-from orchestra.base.errors import NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import UsageError
 from orchestra.cli.routes.arguments import silence_warning
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
@@ -43,14 +43,9 @@ async def print_access_log(session: Session, kind: str, name: str, tail: int | N
     while is_first or options.follow:
         if not is_first:
             await asyncio.sleep(_POLL_SECONDS)
-        try:
-            answer = await session.client.access_log(
-                kind, session.namespace, name, tail_lines=tail, since=since, positions=positions
-            )
-        except NotSupported:
-            raise OrchestraError(
-                "the masters are too old to serve the logs of routes: upgrade them"
-            ) from None
+        answer = await session.client.access_log(
+            kind, session.namespace, name, tail_lines=tail, since=since, positions=positions
+        )
         if is_first and answer.positions and not answer.is_enabled:
             session.warn(
                 "Only failed requests are logged. To log all, run: orchestra annotate --overwrite "

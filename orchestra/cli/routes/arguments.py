@@ -15,4 +15,4 @@ def route_kind(word: str) -> str:
 
 def silence_warning(node: str) -> str:
     """Returns the warning about a node whose proxy has not been heard."""
-    return f"warning: the requests of node {node} are missing: its agent does not answer, or is too old"
+    return f"warning: the requests of node {node} are missing: its agent does not answer"

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from orchestra.base.errors import NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.routes.arguments import silence_warning
 from orchestra.cli.session import Session
@@ -46,10 +46,7 @@ async def top_routes(session: Session, kind: str, name: str) -> int:
     for flag in _UNSUPPORTED_FLAGS:
         if getattr(options, flag.replace("-", "_")):
             raise UsageError(f"--{flag} does not apply to {kind.lower()} objects")
-    try:
-        answer = await session.client.route_traffic(kind, session.namespace, name)
-    except NotSupported:
-        raise OrchestraError("the masters are too old to count requests: upgrade them") from None
+    answer = await session.client.route_traffic(kind, session.namespace, name)
     if answer.is_disabled:
         raise OrchestraError(
             "requests are not counted: remove enable-metrics from the ConfigMap kube-system/orchestra-ingress"

@@ -6,7 +6,7 @@ master.
 
 from collections.abc import Sequence
 
-from orchestra.base.errors import NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
 from orchestra.cli.printing.tables import plain_table
@@ -23,9 +23,6 @@ async def _fetch_custom_kinds(session: Session) -> Sequence[Kind]:
     """
     try:
         custom_kinds = await session.custom_kinds()
-    except NotSupported:
-        # The master is too old to serve custom kinds.
-        return ()
     except OrchestraError as error:
         session.warn(f"Warning: custom kinds are left out: {error}")
         return ()

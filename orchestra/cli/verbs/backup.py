@@ -52,6 +52,7 @@ _SETTING_FLAGS: Final = (
 
 @contextmanager
 def _explaining_old_masters() -> Iterator[None]:
+    """Wraps the calls that masters of 0.7.0 lack."""
     try:
         yield
     except NotSupported:
@@ -69,8 +70,7 @@ async def _status(session: Session) -> int:
     options = session.options
     if options.output not in ("", "json", "yaml"):
         raise UsageError("--output must be 'yaml' or 'json'")
-    with _explaining_old_masters():
-        report = await session.client.backups.report(with_sources=True)
+    report = await session.client.backups.report(with_sources=True)
     if session.settings.is_namespace_explicit:
         chosen = [each for each in report.sources if each.namespace == session.settings.namespace]
         report.ClearField("sources")
@@ -99,9 +99,8 @@ async def _now(session: Session) -> int:
     options = session.options
     accepted = [_with_namespace(name, session.settings.namespace) for name in options.accept]
     request = pb.BackUpRequest(accepted_sources=accepted, accepts_destination=options.accept_destination)
-    with _explaining_old_masters():
-        before = await session.client.backups.report()
-        ticket = (await session.client.backups.back_up(request)).ticket
+    before = await session.client.backups.report()
+    ticket = (await session.client.backups.back_up(request)).ticket
     return await _wait_for_backup(session, ticket, before)
 
 
@@ -116,9 +115,8 @@ async def _enable(session: Session) -> int:
         reject_flags(session.options, _SETTING_FLAGS, needed, session.given_flags)
     if not await backup_coverage.confirm_coverage(session):
         return 0
-    with _explaining_old_masters():
-        before = await session.client.backups.report()
-        response = await session.client.backups.enable(setting)
+    before = await session.client.backups.report()
+    response = await session.client.backups.enable(setting)
     session.print_line(printable(f"Backups to {response.destination} are on."))
     session.warn_all([printable(f"warning: {each}") for each in response.warnings])
     return await _wait_for_backup(session, response.ticket, before)
@@ -157,8 +155,7 @@ async def _password(session: Session) -> int:
 
 async def _disable(session: Session) -> int:
     session.reject_arguments()
-    with _explaining_old_masters():
-        destination = (await session.client.backups.disable()).destination
+    destination = (await session.client.backups.disable()).destination
     remark = f"Those in {printable(destination)} stay." if destination else "Nothing was changed."
     session.print_line(f"Backups are off. {remark}")
     return 0

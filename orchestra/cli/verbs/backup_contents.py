@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_thread
-from orchestra.base.errors import NotSupported, OrchestraError
+from orchestra.base.errors import OrchestraError
 from orchestra.cli.local.progress import pluralize
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tabs import printable
@@ -27,15 +27,9 @@ async def save_images_and_volumes(session: Session, archive: DataArchiveWriter) 
     volumes = session.options.volumes
     if not (images or volumes):
         return
-    try:
-        async with aclosing(session.client.backup_items(images=images, volumes=volumes)) as parts:
-            async for part in parts:
-                await in_thread(archive.write, part.item, part.data, part.problem)
-    except NotSupported:
-        # Masters of older releases lack this call. Fail only for volumes, which the user has explicitly asked
-        # for. Images are included by default, so the backup goes on without them.
-        if volumes:
-            raise OrchestraError("these masters are too old to save volumes: upgrade them") from None
+    async with aclosing(session.client.backup_items(images=images, volumes=volumes)) as parts:
+        async for part in parts:
+            await in_thread(archive.write, part.item, part.data, part.problem)
 
 
 async def restore_images(session: Session, backup: "LocalBackup", data_dir: Path) -> None:

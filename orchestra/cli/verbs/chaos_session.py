@@ -71,7 +71,7 @@ def with_all_masters(given: str, advertised: Sequence[str]) -> str:
 @asynccontextmanager
 async def connect(session: Session) -> AsyncIterator[Chaos]:
     """Connects to all masters, since a fault may hit the one in use. The block's end undoes active faults."""
-    # This fails first for a user who is no administrator, and for masters that are too old.
+    # This fails first for a user who is no administrator.
     await session.client.faults.list()
     masters = await read_masters(session.client)
     target = with_all_masters(session.client.target, [each.api_address for each in masters])

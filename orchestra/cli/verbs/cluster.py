@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from orchestra.aio.backoff import Backoff
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.tabs import align
@@ -75,10 +75,7 @@ async def _wait_for_status(
 
 async def _secure(session: Session) -> int:
     session.reject_arguments()
-    try:
-        stage = (await session.client.security_status()).stage
-    except NotSupported:
-        raise OrchestraError("this master runs 0.3.0: upgrade all masters and agents first") from None
+    stage = (await session.client.security_status()).stage
     if stage == SECURE:
         session.print_line("The cluster is secure already.")
         return 0

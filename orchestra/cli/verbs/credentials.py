@@ -4,7 +4,6 @@ A new user's credentials are printed as a "context file", Orchestra's counterpar
 token is identified by its `id`, and its `name` field holds the text of --description.
 """
 
-import contextlib
 import math
 from collections.abc import Sequence
 from functools import partial
@@ -12,7 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from orchestra.base.addresses import is_loopback
-from orchestra.base.errors import NotFound, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import NO_HEADERS, Flag
@@ -29,9 +28,6 @@ from orchestra.security.auth.tokens import is_join_string, parse_join_string, to
 
 _ROLE_BY_TOKEN_TYPE = {Credential.AGENT_TOKEN: "agent", Credential.MASTER_TOKEN: "master"}
 _REVOCABLE_TYPES = ("node", "master", "user", "token")
-_UNTIL_UPGRADED = (
-    "Upgrade all masters, and run this command again. Until then, disable the account at the provider"
-)
 
 
 def _ttl_seconds(session: Session) -> int:
@@ -194,69 +190,37 @@ async def _revoke(subject_type: Any, session: Session) -> int:
         raise UsageError("name what to revoke: node/NAME, master/NAME, user/NAME or token/ID")
     if subject_type != "user" and getattr(session.options, "force", False):
         raise UsageError("--force is only for users")
-    status = 0
     for name in words:
         if subject_type == "token":
             # The user may paste a join string, a whole token, or a token's ID (its public part).
             name = token_id(parse_join_string(name).token if is_join_string(name) else name) or name
         revocation = await _revocation(session, subject_type, name)
-        if not revocation.older_masters:
-            session.print_line(f"{subject_type}/{name} revoked")
+        session.print_line(f"{subject_type}/{name} revoked")
         for line in (*removal_lines(subject_type, name, revocation), *notes(subject_type, name, revocation)):
             session.print_line(line)
-        if revocation.older_masters:
-            session.warn(
-                f"error: user/{name} is only partly revoked. These masters run an earlier release, and "
-                f"accept the user's tokens: {', '.join(revocation.older_masters)}. {_UNTIL_UPGRADED}"
-            )
-            status = 1
-    return status
+    return 0
 
 
 async def _revocation(
     session: Session, holder: Literal["token", "user", "node", "master"], name: str
 ) -> Revocation:
-    """Revokes one holder, as far as the master's release can."""
     client = session.client
     force = holder == "user" and session.options.force
     try:
         return await client.revoke_access(holder, name, force=force)
-    except NotSupported:
-        # An open cluster refuses the calls below with the same error.
-        has_sign_in = holder != "token" and (await client.security_status()).has_sign_in
     except NotFound as error:
         if holder == "user" and (await client.security_status()).has_sign_in:
             raise OrchestraError(
                 f"{error.message}. To refuse a provider's user whom the cluster has not seen, add --force"
             ) from None
         raise
-    if holder == "user" and (has_sign_in or force):
-        with contextlib.suppress(NotFound):
-            await client.revoke(holder, name)
-        raise OrchestraError(
-            f"user/{name} is only partly revoked. The master has removed any stored credentials, dashboard "
-            "sessions and VPN clients, but runs an earlier release, which cannot refuse a sign-in provider's "
-            f"tokens. {_UNTIL_UPGRADED}"
-        )
-    revoked = await client.revoke(holder, name)
-    if has_sign_in:
-        session.warn(
-            "warning: the master runs an earlier release, which keeps the keys of protected applications. "
-            "To replace them: orchestra delete secret -n kube-system orchestra-session-keys"
-        )
-    return Revocation(credentials=revoked, has_sign_in=has_sign_in)
 
 
 async def _admit_users(session: Session) -> int:
     if not session.arguments:
         raise UsageError("name the user to admit: see `orchestra user list`")
     for name in session.arguments:
-        try:
-            records = await session.client.admit_user(name)
-        except NotSupported:
-            raise OrchestraError(
-                "this master cannot admit users: it runs an earlier release, or the cluster is open"
-            ) from None
+        records = await session.client.admit_user(name)
         for record in records:
             session.print_line(f"user/{shown_name(record)} admitted")
     for line in admission_notes():

@@ -16,7 +16,6 @@ from orchestra.base.errors import (
     ApiError,
     DeadlineExceeded,
     Forbidden,
-    NotFound,
     NotSupported,
     OrchestraError,
     Unauthorized,
@@ -31,7 +30,7 @@ from orchestra.cli.why.problems import problem_findings
 from orchestra.client import Client
 from orchestra.client.waiting.routes import why_unreached
 from orchestra.hosts.doctor import edge
-from orchestra.hosts.doctor.backups import backup_findings, finding_of
+from orchestra.hosts.doctor.backups import finding_of
 from orchestra.hosts.doctor.facts import ClockOffset
 from orchestra.hosts.doctor.versions import version_findings
 from orchestra.objects.findings import cluster, masters
@@ -275,16 +274,12 @@ class ClusterChecks:
         client = self._session.client
         try:
             report = await client.backups.report()
-            self.has_backup_setting = report.is_stored
-            found = list(map(finding_of, report.problems))
-        except NotSupported:
-            # Masters before 0.7.0 report only with Events.
-            events = await client.list(EVENT, "default", fields="involvedObject.name=backups")
-            found = list(backup_findings(events.items))
         except (Unavailable, DeadlineExceeded) as error:
             # Only the leader answers. The remaining checks also work during an election.
             self.skipped.append(f"the backups ({error.message})")
             return
+        self.has_backup_setting = report.is_stored
+        found = list(map(finding_of, report.problems))
         self.findings += found
         self.lacks_restic = any(NO_RESTIC in each.problem for each in found)
 
@@ -305,22 +300,14 @@ class ClusterChecks:
             self.findings += mirror_setup_findings(nodes, masters=len(self._members))
 
     async def _check_mesh(self) -> None:
-        try:
-            status = await self._session.client.mesh_status()
-        except NotSupported:
-            # Masters before Orchestra 0.6.0 have no mesh.
-            return
+        status = await self._session.client.mesh_status()
         self.findings += doctor_findings(status)
         self.mesh_members = mesh_data(status)["members"]
 
     async def _check_routes_and_policies(self) -> None:
         client = self._session.client
         nodes = self._nodes
-        try:
-            policies = await client.list(NETWORK_POLICY, limit=1)
-        except NotFound:
-            # Masters of Orchestra 0.4.0 serve neither Ingresses nor NetworkPolicies.
-            return
+        policies = await client.list(NETWORK_POLICY, limit=1)
         if policies.items:
             self.findings += edge.policy_findings(nodes)
         own_classes = served_names([*(await client.list(INGRESS_CLASS)).items])

@@ -321,5 +321,3 @@ async def _list_ingresses(session: Session, namespace: str) -> Sequence[networki
         return (await session.client.list(INGRESS, "")).items
     except Forbidden:
         return (await session.client.list(INGRESS, namespace)).items
-    except NotFound:
-        raise OrchestraError("this cluster's masters know no Ingresses: upgrade them") from None

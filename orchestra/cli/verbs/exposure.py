@@ -101,7 +101,7 @@ async def _policy_object(session: Session) -> networking.ServiceCIDR:
     """Returns the object whose annotations are the cluster's policy."""
     live = await session.client.get(kinds.SERVICE_CIDR, "", KUBERNETES)
     if policy.policy_of(live.metadata.annotations) is None:
-        raise OrchestraError("the masters are too old to keep anything private: upgrade them")
+        raise OrchestraError("the masters have not stored the cluster's policy yet: try again")
     return live
 
 

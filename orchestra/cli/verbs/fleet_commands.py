@@ -24,7 +24,7 @@ from orchestra.cli.verbs.fleet_setup import (
 )
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
-from orchestra.hosts.fleet import firewalls, removal
+from orchestra.hosts.fleet import firewalls, removal, too_old
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
@@ -281,6 +281,13 @@ async def upgrade(session: Session) -> int:
         remotes = fleet.select_hosts(session.arguments)
         bundles = BundleBuilder(options.to, say=fleet.print_line)
         target_release = await bundles.release()
+        await too_old.refuse_old_target(bundles)
+        await too_old.refuse_running_old_hosts(fleet.working)
+        if (stopped := list(filter(too_old.old_version, remotes))) and not options.dry_run:
+            await too_old.switch_stopped_hosts(fleet, bundles, stopped)
+            _check_no_host_failed(stopped)
+            fleet.print_line("To start the cluster, run: orchestra fleet up")
+            return _check_no_host_failed(remotes)
         await fleet.run_on_each(remotes, partial(prepare, bundles, target_release))
         await RollingChanges(fleet, options.settle, options.drain, options.force).upgrade(release_by_host)
         if not session.arguments and len(fleet.working) == len(fleet.remotes):
@@ -295,6 +302,7 @@ async def reboot(session: Session) -> int:
         raise UsageError("name the hosts to reboot, or use --all")
     async with connect_to_fleet(session, load_existing_fleet(session)) as fleet:
         await _inspect_hosts(fleet)
+        too_old.refuse_old_hosts(fleet.remotes)
         remotes = fleet.select_hosts(session.arguments)
         await RollingChanges(fleet, options.settle, force=options.force).reboot(remotes)
         if options.all and len(fleet.working) == len(fleet.remotes):
@@ -310,6 +318,7 @@ async def remove(session: Session) -> int:
     saved = load_existing_fleet(session)
     async with connect_to_fleet(session, saved) as fleet:
         await _inspect_hosts(fleet)
+        too_old.refuse_old_hosts(fleet.remotes)
         # The list of hosts may have been lost with the machine that is removed now.
         known = {name for each in fleet.remotes for name in (each.name, each.display_name)}
         names = [name.rpartition("@")[2] for name in session.arguments]

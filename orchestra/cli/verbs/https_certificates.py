@@ -9,7 +9,7 @@ certificate's status (a `CertificateStatus`) into an annotation of the Ingress o
 import time
 from collections.abc import Callable
 
-from orchestra.base.errors import Forbidden, NotFound, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, NO_HEADERS
@@ -50,9 +50,6 @@ async def list_ingresses_and_gateways(
             found += (await client.list(kind, namespace)).items
         except Forbidden:
             refused.append(f"{name}s")
-        except (NotFound, NotSupported):
-            # The masters are of an older release, and the Gateway API is not installed.
-            continue
     if refused:
         on_skipped(f"the certificates of {' and '.join(refused)} (your role does not allow it)")
     return found

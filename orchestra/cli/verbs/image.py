@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from orchestra.base.errors import ApiError, NotSupported, OrchestraError, Reported, UsageError
+from orchestra.base.errors import ApiError, OrchestraError, Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import is_connection_failure
 from orchestra.cli.flags import NO_HEADERS, SELECTOR, Flag
@@ -71,9 +71,6 @@ async def _run_on_nodes(
         """Returns the error for this node, or "" after success."""
         try:
             await action(node)
-        except NotSupported:
-            # The master does not know this API call. Orchestra 0.3.0 is the release that lacks it.
-            return "error: a master is too old for images (0.3.0): upgrade it"
         except ApiError as error:
             if is_connection_failure(error):
                 # The master is unreachable, so the message does not name the node.

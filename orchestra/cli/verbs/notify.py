@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from orchestra.base.errors import NotFound, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import NotFound, OrchestraError, UsageError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.cli.command import Command
 from orchestra.cli.flags import Flag
@@ -31,10 +31,7 @@ _NO_DESTINATIONS: Final = "there are no destinations: add one with `orchestra no
 
 
 async def _statuses(session: Session) -> Sequence[pb.Destination]:
-    try:
-        return await session.client.notification_destinations()
-    except NotSupported:
-        raise OrchestraError("the masters are too old to send notifications: upgrade them") from None
+    return await session.client.notification_destinations()
 
 
 async def _secrets(session: Session) -> dict[str, core.Secret]:

@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from orchestra.base.errors import (
-    BadRequest,
     Forbidden,
     NotFound,
     OrchestraError,
@@ -53,9 +52,8 @@ async def _plan_moves(
     owners = [each for each in owners if each.metadata.uid not in skipped_owner_uids]
     budgets = (await client.list(POD_DISRUPTION_BUDGET, namespace)).items if honors_budgets else []
     policies = []
-    # A pod that a NetworkPolicy selects needs a node that can enforce it. Orchestra 0.4.0 had no such kind,
-    # so its servers answer BadRequest, and a user whose RBAC role dates from that release gets Forbidden.
-    with suppress(BadRequest, Forbidden):
+    # A pod that a NetworkPolicy selects needs a node that can enforce it. Not every role may list them.
+    with suppress(Forbidden):
         policies = (await client.list(NETWORK_POLICY, namespace)).items
     pods = (await client.list(POD, "")).items
     # List namespaces only if a namespaceSelector needs their labels, since RBAC may forbid the user that.

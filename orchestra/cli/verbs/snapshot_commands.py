@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.aio.waiting import in_thread
-from orchestra.base.errors import Forbidden, NotSupported, OrchestraError, UsageError
+from orchestra.base.errors import Forbidden, OrchestraError, UsageError
 from orchestra.base.system.files import file_to_replace
 from orchestra.base.system.portability import IS_WINDOWS, linux_only_error
 from orchestra.cli.printing.sizes import size_text
@@ -145,9 +145,6 @@ async def _fetch_keyring(session: Session) -> Keyring:
         return Keyring()
     try:
         return await session.client.export_keyring()
-    except NotSupported:
-        # A master of Orchestra 0.3.0 has no keys.
-        return Keyring()
     except Forbidden:
         raise OrchestraError("only a cluster-admin gets the keys that open a backup: add --no-keys") from None
 

@@ -104,8 +104,6 @@ async def _status(session: Session) -> int:
 
 async def _why_no_overview(session: Session, error: ApiError) -> tuple[str, str]:
     """Returns what is wrong with a cluster that answers without an overview, and the command for details."""
-    if isinstance(error, NotSupported):
-        return "is too old for this command", "cluster-info"
     if isinstance(error, InternalError):
         return "the check of its health has failed", "doctor"
     if leader := await _leader_name(session):

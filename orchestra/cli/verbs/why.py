@@ -24,7 +24,6 @@ from orchestra.base.errors import (
     Forbidden,
     Invalid,
     NotFound,
-    NotSupported,
     OrchestraError,
     Reported,
     UsageError,
@@ -276,7 +275,7 @@ async def _diagnose(session: Session, obj: ApiObject, cluster: ClusterReader) ->
     try:
         explanation = await session.client.explain(ref_of(obj), timeout=explain_seconds(session))
     except ApiError as error:
-        # A pod or a workload still has its placement to show. Masters before 0.5.0 offer no diagnosis at all.
+        # A pod or a workload still has its placement to show.
         if not _makes_pods(obj):
             raise
         cluster.note(f"Only the placement of {object_name(obj)} was examined: {error.message}")
@@ -298,10 +297,6 @@ async def _answer_all(session: Session) -> tuple[list[_SubjectAnswer], ClusterRe
     if isinstance(named, str):
         try:
             explanation = await session.client.explain_url(named, timeout=explain_seconds(session))
-        except NotSupported:
-            raise OrchestraError(
-                "the masters are too old to explain a host: name its Ingress instead"
-            ) from None
         except NotFound as error:
             raise OrchestraError(error.message) from None
         return [_SubjectAnswer(("URL", "", named), await with_logs(session, explanation))], cluster

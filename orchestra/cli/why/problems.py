@@ -42,8 +42,6 @@ async def problem_findings(session: Session, on_skipped: Callable[[str], None]) 
         summary = await session.client.summary(namespace, problems=_PROBLEMS_MAX)
         where = "" if "pods" in summary.hidden else f" outside the namespace {namespace}"
         on_skipped(f"applications and routes{where} (your role does not allow it)")
-    if not summary.HasField("bad_sites"):
-        on_skipped("routes and their certificates (the leading master is too old to check them)")
     if len(summary.problems) == _PROBLEMS_MAX:
         on_skipped(f"further applications and routes (only the first {_PROBLEMS_MAX} problems are listed)")
     of_leader = [

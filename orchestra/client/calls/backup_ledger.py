@@ -22,7 +22,7 @@ def _ledger(endpoint: Endpoint) -> "BackupLedgerAsyncStub":
 
 
 class BackupLedgerCalls(RecoveryCalls):
-    """Every method may raise ApiError. Masters before 0.7.0 answer with NotSupported."""
+    """Every method may raise ApiError."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection

@@ -28,8 +28,6 @@ class BackupCalls:
 
         An item is a blob or manifest of a pushed image, or the contents of a volume, a host folder or a
         dump. `only` restricts them to the item with this name.
-
-        Raises: NotSupported if the masters are older than 0.5.0.
         """
         endpoint = await self._connection.endpoint(self._connection.attempts())
         call = _backups(endpoint).Read(pb.ReadRequest(images=images, volumes=volumes, only=only))

@@ -1,25 +1,19 @@
 """The methods of `Client` for API discovery, and the helpers that its calls need for custom resources."""
 
 import asyncio
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, cast
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.errors import BadRequest, NotFound, NotSupported
-from orchestra.client.connection import Connection, Endpoint, Req, Res
+from orchestra.base.errors import NotFound
+from orchestra.client.connection import Connection
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ObjectOrAnyT
 from orchestra.pb import api_v1_pb2 as api
 
 if TYPE_CHECKING:
-    from grpc.aio import UnaryUnaryMultiCallable
-
     from orchestra.pb import apiextensions
 
 # How long the write of a custom resource waits until the CRD that this client has just written is served.
 DEFINITION_SECONDS: Final = 30.0
-OLD_MASTER: Final = "the master is too old to serve custom kinds: upgrade the masters"
-# The errors with which a master of Orchestra 0.4.0, which has no custom resources, rejects a request for one.
-_NOT_UNDERSTOOD: Final = ("the request names no kind", "the request has no object")
 
 
 class KindCalls:
@@ -30,10 +24,7 @@ class KindCalls:
     _definitions: dict[tuple[str, str], str]
 
     async def kinds(self, *, only_custom: bool = False, timeout: float | None = None) -> list[api.ServedKind]:
-        """Returns every served version of every kind, with its names, its scope and its printer columns.
-
-        Raises: NotSupported for a master that serves no custom kinds.
-        """
+        """Returns every served version of every kind, with its names, its scope and its printer columns."""
         return await self._kinds(api.KindsRequest(only_custom=only_custom), timeout)
 
     async def kind(
@@ -41,32 +32,15 @@ class KindCalls:
     ) -> api.ServedKind:
         """Returns the kind and version that a name stands for, such as "widgets" or "Widget.v1.example.com".
 
-        with_schema: also returns the schema of a custom kind, as JSON. Raises: NotFound, NotSupported.
+        with_schema: also returns the schema of a custom kind, as JSON. Raises: NotFound.
         """
         return (await self._kinds(api.KindsRequest(resource=name, with_schema=with_schema), timeout))[0]
 
     async def _kinds(self, request: api.KindsRequest, timeout: float | None) -> list[api.ServedKind]:
-        try:
-            answer = await self._connection.unary(
-                lambda endpoint: endpoint.objects.Kinds, request, write=False, timeout=timeout
-            )
-        except NotSupported:
-            raise NotSupported(OLD_MASTER) from None
+        answer = await self._connection.unary(
+            lambda endpoint: endpoint.objects.Kinds, request, write=False, timeout=timeout
+        )
         return list(answer.kinds)
-
-    async def _call(
-        self,
-        method: Callable[[Endpoint], "UnaryUnaryMultiCallable[Req, Res]"],
-        request: Req,
-        *,
-        write: bool,
-        timeout: float | None,
-    ) -> Res:
-        """Makes a unary call, with a clear error if the master is too old for custom resources."""
-        try:
-            return await self._connection.unary(method, request, write=write, timeout=timeout)
-        except BadRequest as error:
-            raise explain_old_master_error(error) from None
 
     def _remember_if_definition(self, written: ObjectOrAnyT, dry_run: bool) -> ObjectOrAnyT:
         """Remembers the written object if it is a CRD, for `_await_definition`. Returns that object."""
@@ -111,17 +85,8 @@ class KindCalls:
     async def _naming_conflict(self, name: str) -> str:
         """Returns the message of a CRD's condition NamesAccepted if that is False, and otherwise ""."""
         request = api.GetRequest(kind=api.CUSTOM_RESOURCE_DEFINITION, name=name)
-        found = await self._call(lambda endpoint: endpoint.objects.Get, request, write=False, timeout=None)
+        found = await self._connection.unary(
+            lambda endpoint: endpoint.objects.Get, request, write=False, timeout=None
+        )
         conditions = found.custom_resource_definition.status.conditions
         return next((c.message for c in conditions if (c.type, c.status) == ("NamesAccepted", "False")), "")
-
-
-def explain_old_master_error(error: Exception) -> Exception:
-    """Replaces an old master's rejection of a custom resource by a clear error. Returns others unchanged."""
-    if isinstance(error, BadRequest) and error.message.startswith(_NOT_UNDERSTOOD):
-        return NotFound(f"the server doesn't have this resource type: {OLD_MASTER}")
-    return error
-
-
-# The function's name in an earlier release, which users' programs may still import.
-explained = explain_old_master_error

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from orchestra.aio.rpc.services import stub
-from orchestra.base.errors import NotSupported
 from orchestra.client.connection import Connection
 from orchestra.client.exchange import Exchange
 from orchestra.client.forward import PortForward
@@ -141,13 +140,13 @@ class PodCalls:
         """Sends a signal to the container that the pod's annotation orchestra.dev/await-attach names.
 
         number: as on Linux, whatever the caller's system is.
-        Raises: BadRequest if the container does not run; NotSupported if its agent runs 0.6.0 or older.
+        Raises: BadRequest if the container does not run.
         """
         request = streams.StreamRequest(namespace=namespace, pod=pod, container=container)
         request.attach.signal = number
-        async with Exchange(self._connection, request) as exchange:
-            if exchange.attached is None:
-                raise NotSupported(f'the agent of pod "{pod}" is too old to send signals: upgrade its node')
+        # Opening the stream delivers the signal.
+        async with Exchange(self._connection, request):
+            pass
 
     def connect(self, namespace: str, pod: str, port: int) -> Exchange:
         """Opens one TCP connection to a port of a pod. The port need not be declared as a containerPort."""
@@ -229,7 +228,6 @@ class PodCalls:
         """Lists the deleted pods whose logs their nodes still keep, the newest first.
 
         workload: a kind and a name, such as "CronJob/backup".
-        Raises: NotSupported if the masters run 0.6.0 or older.
         """
         request = api.DeletedPodsRequest(
             namespace=namespace,

@@ -192,7 +192,7 @@ class SecurityCalls:
         """Like `revoke`, but reports all that has ended, and where the revocation is not in effect yet.
 
         force: refuses a user of an OpenID Connect provider even if the cluster has not seen that name.
-        Raises: NotFound; NotSupported if the master is older than 0.7.0.
+        Raises: NotFound.
         """
         request = pb.RevokeRequest(force=force)
         setattr(request, holder, name)
@@ -202,7 +202,7 @@ class SecurityCalls:
     async def admit_user(self, name: str) -> list[trust.Credential]:
         """Lets a revoked user of an OpenID Connect provider sign in again, and returns the user's records.
 
-        Raises: NotFound, PreconditionFailed; NotSupported if the master is older than 0.7.0.
+        Raises: NotFound, PreconditionFailed.
         """
         request = pb.AdmitUserRequest(name=name)
         return list((await self._call_method("Access/AdmitUser", request, write=True)).items)

@@ -22,7 +22,7 @@ _INVITE_SECONDS: Final = 60.0
 
 
 class SiteCalls:
-    """A base class of `Client`. A master before version 0.6.0 answers each call with NotSupported."""
+    """A base class of `Client`."""
 
     _connection: Connection
 

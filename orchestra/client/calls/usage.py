@@ -61,7 +61,7 @@ class UsageCalls:
 
         `kind` is "Ingress", "HTTPRoute" or "GRPCRoute". A route without requests is missing from the result.
 
-        Raises: NotFound for an unknown name; NotSupported if the masters run 0.5.0 or older.
+        Raises: NotFound for an unknown name.
         """
         from orchestra.client.calls import insight
         from orchestra.pb import insight_v1_pb2 as pb
@@ -84,7 +84,7 @@ class UsageCalls:
 
         `since` is a Unix time. With the `positions` of an earlier result, only later lines are returned.
 
-        Raises: NotFound for an unknown name; NotSupported if the masters run 0.5.0 or older.
+        Raises: NotFound for an unknown name.
         """
         from orchestra.client.calls import insight
         from orchestra.pb import insight_v1_pb2 as pb

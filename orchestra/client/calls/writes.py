@@ -53,7 +53,7 @@ class WriteCalls(KindCalls):
             field_manager=self._field_manager,
             planned=map(to_envelope, planned),
         )
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Create, request, write=True, timeout=timeout
         )
         return self._remember_if_definition(from_envelope(answer, like=obj), dry_run)
@@ -77,7 +77,7 @@ class WriteCalls(KindCalls):
             field_manager=self._field_manager,
             subresource=subresource,
         )
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Update, request, write=True, timeout=timeout
         )
         return self._remember_if_definition(from_envelope(answer, like=obj), dry_run)
@@ -108,7 +108,7 @@ class WriteCalls(KindCalls):
         empty = {} if request.object.HasField("custom") else empty_fields(manifest or obj)
         if empty:
             request.empty_fields = json.dumps(empty).encode()
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Apply, request, write=True, timeout=timeout
         )
         outcome = _OUTCOMES.get(answer.outcome)
@@ -174,7 +174,7 @@ class WriteCalls(KindCalls):
             force=force,
             planned=map(to_envelope, planned),
         )
-        answer = await self._call(
+        answer = await self._connection.unary(
             lambda endpoint: endpoint.objects.Patch, request, write=True, timeout=timeout
         )
         return self._remember_if_definition(from_envelope(answer, like=original), dry_run)

@@ -106,7 +106,7 @@ class SyncExchange(_SyncStream[Exchange]):
 
     @property
     def attached(self) -> streams.Attached | None:
-        """What the agent has said about an attach. None for other streams, and from an agent of 0.6.0."""
+        """What the agent has said about an attach. None for other streams."""
         return self._wrapped().attached
 
     def __next__(self) -> Output:

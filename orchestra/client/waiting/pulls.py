@@ -83,10 +83,3 @@ class PullReporter:
                 if now >= self._next_progress_at:
                     self._next_progress_at = now + _PROGRESS_INTERVAL_SECONDS
                     self._show(f"{where}: {message}")
-
-    # An alias for programs that use the name of an earlier release.
-    take = observe
-
-
-# An alias for programs that use the name of an earlier release.
-Pulls = PullReporter

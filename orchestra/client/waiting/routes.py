@@ -163,7 +163,3 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(names.get_values_for_type(x509.DNSName))
     return False
-
-
-# The former name of RouteCheck, kept for backward compatibility.
-Outcome = RouteCheck

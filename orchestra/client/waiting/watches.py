@@ -100,10 +100,3 @@ async def watch_objects_until(
             except (Unavailable, DeadlineExceeded, Expired) as error:
                 log.debug("restarting a watch", kind=kind.kind, error=error)
             await asyncio.sleep(backoff.next_ms() / 1000)
-
-
-# Aliases for programs that use the names of earlier releases.
-changes = object_changes
-until = watch_object_until
-gone = wait_until_deleted
-follow = watch_objects_until

@@ -10,7 +10,6 @@ import shlex
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
-from orchestra.compose.conversion.container.abilities import nodes_can_apply
 from orchestra.compose.conversion.container.substituted import container_words, handler_words, hide, literal
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.files import add_secret
@@ -303,7 +302,7 @@ def _set_hook_user(context: Context, hooks: Sequence[Hook], member: Member, key:
             continue
         if len(set(users)) > 1:
             context.error(path, f"cannot be applied: give all commands of {key} the same user")
-        elif nodes_can_apply(context, path):
+        else:
             try:
                 check_options({"user": user}, "")
             except InvalidOptions as error:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from orchestra.compose.conversion.container.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.container.abilities import enforces_pod_security
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Member
 from orchestra.compose.model import Service
@@ -39,7 +39,7 @@ def set_gpus(context: Context, member: Member) -> None:
             of_plugin.append((path, names))
             if request.get("device_ids", ["all"]) not in (["all"], [f"{GPU}=all"]):
                 context.warn(path, "gets as many GPUs as it names, but the device plugin chooses which")
-        elif names and nodes_can_apply(context, path):
+        elif names:
             _add_cdi_devices(context, member, names, path)
     if of_plugin:
         _set_limit(context, member, of_plugin[0][0])

@@ -2,7 +2,7 @@
 
 All pods of a cluster are in one network. Each pod has a label for each of its Compose networks, by which the
 nodes separate the pods and answer their DNS queries; see `objects/network/compose`. NetworkPolicies close
-internal networks in both directions, and separate a project's services on nodes up to 0.6.0.
+internal networks in both directions, and separate a project's services if the nodes are unknown.
 
 Each Compose network also has a *directory*: a namespace that is in the `dnsConfig` of the network's pods.
 If a network is external or has an explicit name, other projects may join it, so each member has an
@@ -12,7 +12,7 @@ ExternalName Service in the directory. For all other networks that namespace doe
 from collections.abc import Mapping, Sequence
 from itertools import combinations
 
-from orchestra.compose.conversion.container.abilities import outdated_node, require_current_nodes
+from orchestra.compose.conversion.container.abilities import require_current_nodes
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group
 from orchestra.compose.conversion.labels import (
@@ -81,11 +81,9 @@ def add_networks(
 
 
 def _warn_of_open_node(context: Context, path: KeyPath) -> None:
-    reasons = {node.metadata.name: why_no_policies(node) for node in context.target.nodes}
-    if outdated := outdated_node(context):
-        reasons[outdated] = "its Orchestra is too old, so upgrade it"
-    for name, why in reasons.items():
-        if why:
+    for node in context.target.nodes:
+        if why := why_no_policies(node):
+            name = node.metadata.name
             context.warn(path, f"the node {name} does not keep projects and their names apart: {why}")
             return
 
@@ -99,7 +97,7 @@ def _needs_ingress_policies(context: Context) -> bool:
         # lets the services connect.
         separating = (obj for obj in restricting if "Egress" not in obj.spec.policyTypes)
         return any(context.owns(obj) and obj.spec.ingress for obj in separating)
-    return not context.target.nodes or bool(outdated_node(context))
+    return not context.target.nodes
 
 
 def _service_names(context: Context, group: Group) -> ServiceNames:

@@ -7,7 +7,7 @@ import posixpath
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.compose.conversion.container.abilities import enforces_pod_security, nodes_can_apply
+from orchestra.compose.conversion.container.abilities import enforces_pod_security
 from orchestra.compose.conversion.container.substituted import handler_words
 from orchestra.compose.conversion.containers import memory_limit_of
 from orchestra.compose.conversion.context import Context
@@ -83,7 +83,7 @@ def set_docker_options(context: Context, group: Group, member: Member) -> None:
             # Such a pod gets no swap in any case.
             if options.get("swapLimit") != 0:
                 context.warn(member.path(key), "is not applied: the namespace enforces Pod Security")
-        elif nodes_can_apply(context, member.path(key)):
+        else:
             add(key, options)
     if "domainname" in service and not _has_node_names(group):
         add("domainname", {"domainname": service["domainname"]})

@@ -1,12 +1,11 @@
 """The checks of scheduled backups, and of a machine that needs restic for them."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from orchestra.base.restic.locating import INSTALL_ADVICE, VERSION
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import AGENT, MASTER
 from orchestra.objects.findings.finding import Finding
-from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import Problem
 
 
@@ -14,16 +13,6 @@ def finding_of(problem: Problem) -> Finding:
     """Converts a problem that the leader reports."""
     text, remedy = (each[:1].lower() + each[1:].removesuffix(".") for each in (problem.text, problem.remedy))
     return Finding(text, remedy, is_fatal=False)
-
-
-def backup_findings(events: Iterable[core.Event]) -> Iterator[Finding]:
-    """Yields a finding if the backups' Events say that the last one has failed or is incomplete."""
-    results = [each for each in events if each.reason in ("BackupSaved", "BackupFailed", "BackupsNotPruned")]
-    # The warning about a backup may be recorded a second after its BackupSaved, but never before it.
-    last = max(results, key=lambda each: (each.lastTimestamp.seconds, each.type == "Warning"), default=None)
-    if last is not None and last.type == "Warning":
-        remedy = "see `orchestra get events --field-selector involvedObject.name=backups`"
-        yield Finding(f"scheduled backups: {last.message}", remedy, is_fatal=False)
 
 
 def restic_findings(

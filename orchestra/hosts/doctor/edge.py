@@ -93,6 +93,6 @@ def policy_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
         yield Finding(
             f"network policies are not enforced on {abbreviate_names(list(unable))} ({first}: {why}), "
             "so pods that a policy selects do not go there",
-            "upgrade an old agent, or else run `orchestra doctor` as root there",
+            "run `orchestra doctor` as root there",
             is_fatal=False,
         )

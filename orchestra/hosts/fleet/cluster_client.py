@@ -139,7 +139,7 @@ class SshClusterClient:
         async with self._slots:
             masters = self.master_hosts()
             if masters and self._backup_state == "unknown":
-                # The exit code is 1 if backups fail. Without an answer, or before 0.7.0, nothing is printed.
+                # The exit code is 1 if backups fail. Without an answer, nothing is printed.
                 with suppress(OrchestraError, ValueError):
                     result = await masters[0].run_orchestra(
                         "backup", "status", "-o", "json", check=False, seconds=_BACKUP_STATUS_SECONDS
@@ -298,7 +298,6 @@ class SshClusterClient:
         async def why_not() -> str:
             nonlocal shown
             nodes = await self.get_nodes()
-            # This also skips the releases that have no volumes.
             if remote.name not in nodes or why_unsupported(nodes[remote.name]):
                 return ""
             all_volumes = await self.get_objects(PERSISTENT_VOLUME)

@@ -22,8 +22,6 @@ _POD_SECONDS: Final = 90.0
 _POLL_SECONDS: Final = 0.5
 # How long a node keeps the test image for the second pod, if this command is killed before it removes it.
 _KEEP_IMAGE_SECONDS: Final = 300
-# The exit code of `orchestra` for a command that it does not have.
-_USAGE_ERROR: Final = 2
 _NOT_AT_BOOT: Final = (
     "nothing starts it at boot, because the machine has no systemd, OpenRC or cron: install the package cron"
 )
@@ -37,23 +35,17 @@ async def check_host(cluster: SshClusterClient, remote: RemoteHost) -> None:
     installed = remote.installed
     what = f"{' and '.join(installed.roles)}, {installed.release}"
     limitations = [] if remote.facts.starts_services else [_NOT_AT_BOOT]
-    verdict = "ready"
     if AGENT in installed.roles:
         remote.show_step("running a test pod")
         has_master = bool(cluster.master_hosts())
         report = await _check_on_node(remote, keep_seconds=_KEEP_IMAGE_SECONDS if has_master else 0)
-        if report is None:
-            verdict = "installed, but this release is too old for the test"
-        else:
-            limitations += report.limitations
-            if report.image and has_master:
-                limitations += await _check_through_api(cluster, remote, report)
-            elif report.image:
-                remote.show_note(
-                    "its test pod had a hostPath volume: only a master can create a persistent one"
-                )
+        limitations += report.limitations
+        if report.image and has_master:
+            limitations += await _check_through_api(cluster, remote, report)
+        elif report.image:
+            remote.show_note("its test pod had a hostPath volume: only a master can create a persistent one")
     if not limitations:
-        remote.show_step(f"{verdict}: {what}")
+        remote.show_step(f"ready: {what}")
         return
     remote.show_step(f"limited: {what}")
     listed = "".join(f"  - {each}\n" for each in limitations)
@@ -63,17 +55,12 @@ async def check_host(cluster: SshClusterClient, remote: RemoteHost) -> None:
     )
 
 
-async def _check_on_node(remote: RemoteHost, keep_seconds: int) -> NodeReport | None:
-    """Returns the report of a node's own check, or None if its release has no such check."""
+async def _check_on_node(remote: RemoteHost, keep_seconds: int) -> NodeReport:
+    """Returns the report of a node's own check."""
     seconds = min(remote.timeout_seconds, _POD_SECONDS)
     flags = "--json", f"--keep-image={keep_seconds}s", f"--timeout={seconds:g}s"
-    try:
-        # The check may run up to four pods.
-        result = await remote.run_orchestra("service", "check", AGENT, *flags, seconds=4 * seconds + 120)
-    except CommandFailed as error:
-        if error.result.code == _USAGE_ERROR and "check" in error.result.err:
-            return None
-        raise
+    # The check may run up to four pods.
+    result = await remote.run_orchestra("service", "check", AGENT, *flags, seconds=4 * seconds + 120)
     fields = json.loads(result.out)
     return NodeReport(*(fields[name] for name in NodeReport._fields))
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet import firewalls, plans, preflight
+from orchestra.hosts.fleet import firewalls, plans, preflight, too_old
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
@@ -70,6 +70,9 @@ class Launch:
         await fleet.run_on_each(
             [each for each in fleet.remotes if not each.facts.hostname], RemoteHost.inspect
         )
+        too_old.refuse_old_hosts(fleet.remotes)
+        if not all(each.installed.roles for each in fleet.working):
+            await too_old.refuse_old_target(self.bundles)
         installed_hosts = [each.display_name for each in fleet.remotes if each.installed.roles]
         if installed_hosts and not fleet.cluster.master_hosts():
             advice = "name them too, or start over with `orchestra fleet reset`"

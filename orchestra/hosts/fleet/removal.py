@@ -66,11 +66,13 @@ _FIND_FILES: Final = '[ ! -d "$1" ] || find "$1/" -xdev -name "$2" -print0'
 # If `orchestra install` has given the host's own users contexts, the file $1 lists them. The program $2
 # removes the contexts and that file.
 _REMOVE_CONTEXTS: Final = '[ ! -e "$1" ] || "$2" uninstall --only-contexts || rm "$1"'
-# If the data directory $1 has pods, runs an agent (the program $2, with the settings in $3) that adopts them,
-# and stops them at once because its standard input is closed. $4 limits their grace periods. It is passed in
-# a variable, which an older agent ignores, whereas it would reject an unknown flag.
-_STOP_PODS: Final = """[ -n "$(ls -A "$1/pods" 2>/dev/null)" ] || exit 0
-true | ORCHESTRA_AGENT_STOP_PODS_GRACE_PERIOD=$4 "$2" agent --config "$3" --stop-pods --with-parent"""
+_HAS_PODS: Final = '[ -n "$(ls -A "$1/pods" 2>/dev/null)" ]'
+# Runs an agent (the program $1, with the settings in $2) that adopts the pods, and stops them at once because
+# its standard input is closed. $3 limits their grace periods. It is passed in a variable, so that this works
+# with the agent of any release, which would reject an unknown flag.
+_STOP_PODS: Final = (
+    'true | ORCHESTRA_AGENT_STOP_PODS_GRACE_PERIOD=$3 "$1" agent --config "$2" --stop-pods --with-parent'
+)
 # How long that agent may take to start and to exit, in addition to the pods' grace periods.
 _AGENT_RUN_SECONDS: Final = 120.0
 
@@ -259,13 +261,20 @@ async def _stop_pods(remote: RemoteHost, data_dir: str) -> None:
 
     `orchestra agent --reset` would kill them, and a database could then lose data in a volume or a hostPath.
     """
+    has_pods = not (await remote.shell.run(_HAS_PODS, data_dir, check=False)).code
+    if has_pods and (why := await stop_pods_and_spawner(remote)):
+        remote.show_note(f"warning: its pods are killed without a stop signal: {why}")
+
+
+async def stop_pods_and_spawner(remote: RemoteHost) -> str:
+    """Ends what a stopped agent has left running. Returns why that has failed, or ""."""
     remote.show_step("stopping its pods")
     seconds = remote.timeout_seconds
-    arguments = data_dir, releases.PROGRAM, settings_path(AGENT), f"{seconds:g}s"
+    arguments = releases.PROGRAM, settings_path(AGENT), f"{seconds:g}s"
     result = await remote.shell.run(_STOP_PODS, *arguments, check=False, seconds=seconds + _AGENT_RUN_SECONDS)
-    if result.code:
-        reason = result.err.strip().rpartition("\n")[2] or f"exit code {result.code}"
-        remote.show_note(f"warning: its pods are killed without a stop signal: {reason}")
+    if not result.code:
+        return ""
+    return result.err.strip().rpartition("\n")[2] or f"exit code {result.code}"
 
 
 async def _delete_master_data(

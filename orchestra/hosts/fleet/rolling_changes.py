@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
+from orchestra.base.versions import is_too_old, too_old_message
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.operation import FleetOperation
@@ -14,6 +15,7 @@ from orchestra.hosts.fleet.plans import Settings, is_older
 from orchestra.hosts.fleet.remote import RemoteHost, poll_until_ok
 from orchestra.hosts.fleet.ssh.shell import Unreachable
 from orchestra.hosts.services.layout import AGENT, MASTER
+from orchestra.objects.pods import readiness
 
 
 async def copy_release(bundles: BundleBuilder, remote: RemoteHost) -> str:
@@ -77,6 +79,8 @@ class RollingChanges:
         If a host is not healthy with the new release, the hosts upgraded before it are rolled back too.
         """
         fleet = self.fleet
+        if targets:
+            await self._refuse_old_nodes()
         # Each upgraded host, with the release that it ran before.
         upgraded = list[tuple[RemoteHost, str]]()
         for remote in await fleet.in_restart_order(targets):
@@ -92,6 +96,13 @@ class RollingChanges:
                     await fleet.run_on(earlier, partial(self.apply, release=release))
             return
         await fleet.run_on_each(targets, lambda each: releases.prune(each.shell))
+
+    async def _refuse_old_nodes(self) -> None:
+        """Protects the nodes that are not among the hosts, which upgraded masters would refuse."""
+        for name, node in (await self.fleet.cluster.get_nodes()).items():
+            version = node.status.nodeInfo.kubeletVersion
+            if readiness.is_ready(node) and is_too_old(version):
+                raise OrchestraError(too_old_message(f'the agent of node "{name}"', version))
 
     async def apply(
         self, remote: RemoteHost, release: str = "", settings: Mapping[str, Settings] = {}

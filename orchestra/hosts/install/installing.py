@@ -15,7 +15,7 @@ from orchestra.base.versions import REPORTED_VERSION
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.firewalls import masters_ports_advice
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.fleet import kept_volumes, removal
+from orchestra.hosts.fleet import kept_volumes, removal, too_old
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.kept_volumes import announce_kept_volumes
 from orchestra.hosts.fleet.launch import Launch
@@ -52,6 +52,8 @@ class Installer:
         machine = self._machine
         was_installed = bool(machine.installed.roles)
         await self._check_upgrade()
+        if too_old.old_version(machine):
+            await self._switch_if_stopped()
         roles = await self._roles()
         machine.host = desired_host(machine.host, machine.installed, self._request, roles)
         machine.requested_flags = self._request.flags_by_role
@@ -103,6 +105,15 @@ class Installer:
             raise OrchestraError(
                 f"this machine runs {installed}, and --upgrade does not go back to {running}"
             )
+
+    async def _switch_if_stopped(self) -> None:
+        """With --upgrade, gives a stopped machine of a too old release the new one. Otherwise it refuses."""
+        machines = [self._machine]
+        if not self._request.upgrade:
+            too_old.refuse_old_hosts(machines, too_old.LOCAL_STEPS)
+        await too_old.refuse_running_old_hosts(machines, too_old.LOCAL_STEPS)
+        await too_old.switch_stopped_hosts(self._launch.fleet, self._launch.bundles, machines)
+        self._stop_if_failed()
 
     async def _roles(self) -> frozenset[str]:
         """Returns the roles that the machine is to have. It validates the join string, if there is one."""

@@ -324,9 +324,6 @@ class LocalCluster:
 
     async def _start_member(self, member: LocalProcess) -> None:
         await member.spawn()
-        self._start_watching(member)
-
-    def _start_watching(self, member: LocalProcess) -> None:
         member.watcher = asyncio.create_task(self._watch(member), name=f"up/{member.name}")
 
     async def _watch(self, member: LocalProcess) -> None:

@@ -22,7 +22,7 @@ from orchestra.objects.pods.isolation import (
     PODS_ISOLATED,
     USER_LABEL,
 )
-from orchestra.objects.pods.network import NO_RANGE, NOT_ROOT, POD_NETWORK, nodes_sharing_ports
+from orchestra.objects.pods.network import NO_RANGE, POD_NETWORK, nodes_sharing_ports
 from orchestra.pb import core
 
 if TYPE_CHECKING:
@@ -105,10 +105,8 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
             from orchestra_agent.images.layout import ImageStoreLayout
 
             return not ImageStoreLayout(data_dir / node.metadata.name / "images").has_images_without_id_maps
-        # A message that ends with NOT_ROOT ("the agent does not run as root") was probably written in an
-        # earlier run, by Orchestra 0.4.0: later releases usually give a more specific reason. Any other
-        # message is outdated if it names a problem of this machine, such as a missing tool, that is now gone.
-        return message_text.endswith(NOT_ROOT) or rootless.is_problem_fixed(message_text)
+        # A message is outdated if it names a problem of this machine, such as a missing tool, that is gone.
+        return rootless.is_problem_fixed(message_text)
     return NO_RANGE in message_text
 
 

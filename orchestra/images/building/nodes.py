@@ -72,9 +72,7 @@ def targets_for(
 ) -> list[NodeTarget]:
     """Returns the kinds of nodes on these platforms, each with the oldest C library among its nodes.
 
-    `python` overrides the nodes' own versions. A kind without a Python version is sorted first, for the sake
-    of nodes that still run the earlier release, Orchestra 0.4.0. They report no Python version, and always
-    pick the first image for their platform from an index.
+    `python` overrides the nodes' own versions.
 
     Raises: BuildError.
     """

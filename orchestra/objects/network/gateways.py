@@ -15,9 +15,3 @@ MANAGER: Final = "orchestra-edge"
 # addresses. This annotation of a GatewayClass lists the ports that they may use there, such as "80,443,8081".
 # They are unrelated to a Service's NodePorts.
 NODE_PORTS_ANNOTATION: Final = "orchestra.dev/node-ports"
-# The command that installs the Gateway API's CustomResourceDefinitions, for masters that are too old to have
-# them built in.
-INSTALL_COMMAND: Final = (
-    "orchestra apply --server-side -f "
-    f"https://github.com/kubernetes-sigs/gateway-api/releases/download/{RELEASE}/standard-install.yaml"
-)

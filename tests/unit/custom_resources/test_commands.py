@@ -5,7 +5,6 @@ import json
 import pytest
 import yaml
 
-from orchestra.objects.network.gateways import INSTALL_COMMAND
 from tests.unit.custom_resources.widgets import DEFINITION, define, text, widget
 from tests.webhook_servers import configuration, hook, rule
 
@@ -117,12 +116,6 @@ async def test_a_rule_and_an_unknown_field_that_only_warns(shell):
             "knative.dev/v1",
             "Service",
             '2: kind: unknown kind "Service" in knative.dev/v1: apply its CustomResourceDefinition first',
-        ),
-        (
-            "gateway.networking.k8s.io/v1",
-            "Gateway",
-            '2: kind: unknown kind "Gateway" in gateway.networking.k8s.io/v1: '
-            f"install the Gateway API first: {INSTALL_COMMAND}",
         ),
     ],
 )

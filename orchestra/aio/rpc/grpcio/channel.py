@@ -86,6 +86,9 @@ class GrpcioChannel:
     def set_keepalive(self, keepalive: Keepalive) -> None:
         """Does nothing, because grpcio cannot change the keep-alive of an existing channel."""
 
+    async def announced_release(self) -> tuple[int, int] | None:
+        return None
+
     async def wait_until_unresponsive(self) -> None:
         """Waits forever, because grpcio has no API to send an HTTP/2 ping and see that it goes unanswered."""
         await asyncio.Event().wait()

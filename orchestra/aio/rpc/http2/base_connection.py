@@ -82,7 +82,7 @@ class BaseConnection(Accepted):
         limits: Http2Limits,
         keepalive: Keepalive,
         memory: MemoryBudget | None = None,
-        local_socket: dict[int, int] | None = None,
+        server_settings: dict[int, int] | None = None,
     ) -> None:
         """`memory` limits the bytes that all connections of a server buffer together."""
         # A client such as `orchestra logs | less` may block its event loop, and then cannot answer pings.
@@ -90,7 +90,7 @@ class BaseConnection(Accepted):
         # open (`without_calls`) are daemons, and do not ask for this.
         may_stall = client and not keepalive.without_calls
         self.http2 = Http2Connection(
-            client=client, limits=limits, memory=memory, may_stall=may_stall, local_socket=local_socket
+            client=client, limits=limits, memory=memory, may_stall=may_stall, server_settings=server_settings
         )
         self.sender = self.http2.sender
         self.loop = asyncio.get_running_loop()

@@ -258,6 +258,9 @@ class Http2Channel:
         except CallError as error:
             raise ConnectionRefusedError(f"cannot connect to {self.target}: {error.details}") from None
 
+    async def announced_release(self) -> tuple[int, int] | None:
+        return (await self.get_connection()).http2.control.peer_release
+
     async def wait_until_unresponsive(self) -> None:
         """Returns once the server does not respond to pings, or the connection is lost."""
         if self._connection is not None:

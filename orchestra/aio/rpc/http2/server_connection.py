@@ -6,9 +6,11 @@ serves only gRPC. The base class does the I/O and the keep-alive.
 """
 
 import asyncio
+from typing import Final
 
 from orchestra.aio.batches import call_in_batches
 from orchestra.aio.http2 import connection as http2
+from orchestra.aio.http2 import frames
 from orchestra.aio.http2.connection import Event, Http2Stream
 from orchestra.aio.http2.errors import StreamFailure
 from orchestra.aio.http2.grpc import headers as grpc_headers
@@ -20,6 +22,9 @@ from orchestra.aio.rpc.http2.http2_request import Http2Request
 from orchestra.aio.rpc.http2.server_call import ServerCall
 from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import UNARY_SECONDS_MAX, WEB_KEEPALIVE
+from orchestra.base.versions import OWN_RELEASE
+
+_RELEASE: Final = OWN_RELEASE[0] << 16 | OWN_RELEASE[1]
 
 
 def _cancel_owner(stream: Http2Stream) -> None:
@@ -34,7 +39,7 @@ class ServerConnection(BaseConnection):
             limits=server.limits,
             keepalive=server.keepalive,
             memory=server.memory,
-            local_socket=server.offered_settings,
+            server_settings={frames.RELEASE: _RELEASE, **server.offered_settings},
         )
         self.server = server
         # The loop time at which `_expire_incomplete` is next due, and the highest ID of an open stream when

@@ -10,7 +10,6 @@ from pathlib import Path
 from orchestra.aio.waiting import in_daemon_thread
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
 from orchestra.base.system.portability import IS_WINDOWS
-from orchestra.cli.compose.control.watching import require_new_agents
 from orchestra.cli.compose.projects import find_project, progress_of
 from orchestra.cli.pods.archives import BLOCK_BYTES, pack, unpack
 from orchestra.cli.pods.blocking_streams import BlockingStream, run_with_input, thread_safe_warn
@@ -55,7 +54,6 @@ async def run_cp(session: Session) -> int:
             f"standard input can be copied to only one of the containers of {service}: add --index"
         )
     containers = containers[:1] if source_service else containers
-    require_new_agents(containers, "copy files without `orchestra cp`")
     progress = progress_of(session)
     for container in containers:
         try:

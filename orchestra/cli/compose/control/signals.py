@@ -54,7 +54,6 @@ async def run_kill(session: Session) -> int:
 async def _send_signal(
     deployed: DeployedProject, containers: Sequence[ServiceContainer], signal: str
 ) -> None:
-    watching.require_new_agents(containers, "send signals")
     request = f"{signal} {os.urandom(8).hex()}"
 
     def must_stay_down(container: ServiceContainer) -> bool:
@@ -79,7 +78,6 @@ async def run_pause(session: Session) -> int:
     deployed, _ = await find_project(session, session.arguments)
     containers = watching.service_containers(await deployed.pods(), session.arguments)
     running = [each for each in containers if each.state == "running"]
-    watching.require_new_agents(running, "pause containers")
     await send(deployed, container_patches(running, {STATE_PREFIX: PAUSED}))
 
     def has_failed(container: ServiceContainer) -> bool:

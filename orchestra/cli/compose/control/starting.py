@@ -161,8 +161,6 @@ async def run_restart(session: Session) -> int:
     progress = progress_of(session)
     containers = snapshot.containers(services)
     running = [each for each in containers if each.state in ("running", "paused", "restarting")]
-    if grace_seconds is not None:
-        watching.require_new_agents(running, "restart with --timeout")
     await _restart_in_place(deployed, running, progress, grace_seconds)
     restarted = {each.service for each in running} - {
         each.service for each in containers if each not in running

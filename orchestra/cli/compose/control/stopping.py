@@ -2,13 +2,13 @@
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.compose import workloads
 from orchestra.cli.compose.control import watching
-from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, has_old_agent, send
+from orchestra.cli.compose.control.watching import NODE_SECONDS, Snapshot, send
 from orchestra.cli.compose.projects import (
     DeployedProject,
     Workload,
@@ -29,7 +29,7 @@ from orchestra.objects.pods.phases import STATE_PREFIX, STOPPED, STOPPED_REASON
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core
 
-# How long the nodes may take to close published ports. An old agent never does.
+# How long the nodes may take to close published ports.
 _PORTS_SECONDS: Final = 3.0
 # How long a new container may take to reach a node.
 _CREATION_SECONDS: Final = 20.0
@@ -77,7 +77,6 @@ async def stop_services(
         progress.show(f"Stopping {', '.join(of_stage)}")
         try:
             pods = await stop_containers(deployed, pods, of_stage, grace_seconds)
-            await _stop_on_old_agents(deployed, stopping, pods, progress, grace_seconds)
         finally:
             progress.clear()
         for name in of_stage:
@@ -93,13 +92,11 @@ async def stop_services(
 
 
 def _is_settled(container: ServiceContainer) -> bool:
-    """Whether a container that has the request to stop does not run, or its agent will never act on that."""
+    """Whether a container that has the request to stop does not run."""
     if container.state == "removing":
         return False
     is_held = container.status.state.waiting.reason == STOPPED_REASON
-    return (
-        is_held or container.state == "exited" or not container.pod.spec.nodeName or has_old_agent(container)
-    )
+    return is_held or container.state == "exited" or not container.pod.spec.nodeName
 
 
 async def stop_containers(
@@ -107,7 +104,7 @@ async def stop_containers(
 ) -> list[core.Pod]:
     """Stops the containers of these services, also in pods that appear meanwhile. Returns the new pods.
 
-    It skips those on old agents. Raises: OrchestraError.
+    Raises: OrchestraError.
     """
     # As at a pod's deletion, its app containers may need its sidecars while they stop.
     for is_sidecar_step in (False, True):
@@ -134,8 +131,7 @@ async def _stop_selected(
 
     while new := unpatched(pods):
         patched.update(each.pod.metadata.uid for each in new)
-        obeying = [each for each in new if not has_old_agent(each)]
-        await send(deployed, requests.container_patches(obeying, {STATE_PREFIX: STOPPED}, grace_seconds))
+        await send(deployed, requests.container_patches(new, {STATE_PREFIX: STOPPED}, grace_seconds))
         pods = await watching.pods_when(
             deployed,
             lambda pods: bool(unpatched(pods)) or all(map(_is_settled, select(pods))),
@@ -145,27 +141,6 @@ async def _stop_selected(
         if not _is_settled(each):
             raise watching.unanswered(each, "has not stopped")
     return pods
-
-
-async def _stop_on_old_agents(
-    deployed: DeployedProject,
-    stopping: Sequence[Workload],
-    pods: Sequence[core.Pod],
-    progress: ProgressPrinter,
-    grace_seconds: int | None,
-) -> None:
-    """Removes the pods of the workloads whose containers an old agent would keep running."""
-    removed = []
-    for workload in stopping:
-        old = list(filter(has_old_agent, watching.service_containers(pods, services_of(workload))))
-        if old:
-            removed.append(workload)
-            progress.say(
-                f"warning: the agent of {old[0].pod.spec.nodeName} is too old to keep stopped containers, so "
-                f"{', '.join(services_of(workload))} is removed, with its files outside of volumes"
-            )
-    if removed:
-        await workloads.stop(deployed, removed, grace_seconds)
 
 
 async def _wait_until_ports_close(deployed: DeployedProject) -> None:
@@ -178,9 +153,7 @@ async def _wait_until_ports_close(deployed: DeployedProject) -> None:
         )
 
 
-async def wait_until_created(
-    deployed: DeployedProject, services: Collection[str], progress: ProgressPrinter
-) -> None:
+async def wait_until_created(deployed: DeployedProject, services: Collection[str]) -> None:
     """Waits until the stopped containers of these services are on their nodes. Raises: OrchestraError."""
     deadline = asyncio.get_running_loop().time() + _CREATION_SECONDS + NODE_SECONDS
     while True:
@@ -189,7 +162,6 @@ async def wait_until_created(
         held = [each for each in held if not is_stopped(each) and not workloads.is_finished(each)]
         obstacle = next(filter(None, (_why_not_created(each, snapshot) for each in held)), "")
         if not obstacle:
-            await _stop_on_old_agents(deployed, held, snapshot.pods, progress, None)
             return
         left_seconds = deadline - asyncio.get_running_loop().time()
         is_removing = any(each.state == "removing" for each in snapshot.containers(services))

@@ -11,8 +11,6 @@ from orchestra.client.waiting.watches import watch_objects_until
 from orchestra.compose.containers import ServiceContainer, list_containers
 from orchestra.compose.requests import Patch
 from orchestra.objects.kinds import POD, SERVICE, ApiObject, kind_of
-from orchestra.objects.pods.lifecycle import states
-from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
 
 # How long a node may take to act, beyond the containers' grace period.
@@ -119,20 +117,6 @@ def unanswered(container: ServiceContainer, failure: str) -> OrchestraError:
         f"{container.title} {failure}. Its node {container.pod.spec.nodeName} may be unreachable: "
         "see `orchestra get nodes`"
     )
-
-
-def has_old_agent(container: ServiceContainer) -> bool:
-    """Whether the container's node ignores the annotations that stop, pause and signal it."""
-    is_reported = bool(container.status.name) and container.pod.status.phase not in FINISHED
-    return is_reported and states.state_condition(container.pod, container.spec.name) is None
-
-
-def require_new_agents(containers: Iterable[ServiceContainer], purpose: str) -> None:
-    """Raises OrchestraError if a node is too old for a purpose, such as "pause containers"."""
-    for each in filter(has_old_agent, containers):
-        raise OrchestraError(
-            f"{each.title} runs on {each.pod.spec.nodeName}, whose agent is too old to {purpose}: upgrade it"
-        )
 
 
 def longest_grace(containers: Iterable[ServiceContainer], timeout: int | None) -> int:

@@ -162,7 +162,7 @@ async def _attach(session: Session, pod: core.Pod, command: asyncio.Task[int]) -
     forwarding = partial(forward_signals, session, pod, spec.name, command)
     try:
         async with attachment:
-            code = await attachment.run(None if attachment.has_old_agent else forwarding)
+            code = await attachment.run(forwarding)
     except BrokenPipeError:
         raise OrchestraError(
             f"the reader of the output has exited, and {name} continues without it"

@@ -13,7 +13,6 @@ file belongs to root, and its mode must not lock the container's user out.
 import stat
 from typing import Final
 
-from orchestra.compose.conversion.container.abilities import outdated_node
 from orchestra.compose.conversion.container.content import READABLE, Content
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Member
@@ -39,7 +38,7 @@ def with_permissions(
 ) -> Content:
     """Returns the content with its modes, and adds its owners to the member's options."""
     is_file = "file" in definition and not definition.get("external")
-    if outdated_node(context) or (is_file and (content.info is None or content.info.owner is None)):
+    if is_file and (content.info is None or content.info.owner is None):
         return _owned_by_root(context, member, reference, content, path, is_file=is_file)
     if is_file:
         options = _options_of_source(context, content, target)

@@ -127,7 +127,10 @@ def _texts(values: Mapping[object, object]) -> dict[str, str]:
 
 
 def _likely_labels(pod: core.Pod | core.PodTemplateSpec) -> dict[str, str]:
-    """Undoes `Context.add_user_labels`, for a pod that Orchestra 0.6.0 has deployed."""
+    """Undoes `Context.add_user_labels`, for a stored template whose details have no "labels".
+
+    No migration can add them, because a changed template would restart its pods.
+    """
     metadata = pod.metadata
     moved = {key: value for key, value in metadata.annotations.items() if key.startswith(_TOOL_PREFIXES)}
     return moved | {

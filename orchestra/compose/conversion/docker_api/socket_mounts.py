@@ -8,12 +8,10 @@ import posixpath
 import re
 from typing import Final
 
-from orchestra.base.versions import orchestra_version_of
 from orchestra.compose.conversion.context import Context
 from orchestra.compose.conversion.groups import Group, Member
 from orchestra.compose.project import KeyPath
 from orchestra.objects.pods.isolation import DOCKER_SOCKET, DOCKER_SOCKET_FILE
-from orchestra.pb import core
 
 DEFAULT_PATH: Final = "/var/run/docker.sock"
 _SOCKET: Final = re.compile(r"(.*/)?(docker(\.raw)?|podman)\.sock|//\./pipe/docker_engine")
@@ -37,8 +35,6 @@ _UNSUPPORTED_PROGRAMS: Final = (
     ("runner|jenkins|woodpecker-agent", "it cannot build images or start containers"),
     ("cadvisor", "see `orchestra top pods` for the containers' usage"),
 )
-# The releases whose agents do not serve the socket.
-_OUTDATED_VERSION: Final = re.compile(r"0\.[0-6]\.")
 
 
 def socket_target(source: str, target: str) -> str | None:
@@ -70,10 +66,3 @@ def mount_socket(
         context.warn(path, f"is read-only, and this program needs more: {advice}")
     else:
         context.info(path, "is read-only, and shows the Compose containers that you may read")
-    if outdated := [node.metadata.name for node in context.target.nodes if _is_outdated(node)]:
-        advice = "upgrade it, and then run `orchestra compose up -d --force-recreate`"
-        context.warn(path, f"is an empty folder on the node {outdated[0]}, whose agent is too old: {advice}")
-
-
-def _is_outdated(node: core.Node) -> bool:
-    return _OUTDATED_VERSION.match(orchestra_version_of(node.status.nodeInfo.kubeletVersion)) is not None

@@ -25,7 +25,7 @@ from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
 from orchestra.hosts.restic import locked_or_debians, locked_package, locked_restic
 from orchestra.images.workspace import BuildWorkspace, open_workspace
-from orchestra.locked import PYTHON_FILE, has_binary_builds, read_own
+from orchestra.locked import PYTHON_FILE, has_binary_builds
 from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, packages_for, python_version
 
 
@@ -77,8 +77,7 @@ class BundleBuilder:
         )
         locked_failure = None
         if has_binary_builds(facts.user_arch, facts.libc, facts.libc_version):
-            # A release from before the lock runs on this one's Python.
-            python_list = (await self._get_source()).text_of(PYTHON_FILE) or read_own(PYTHON_FILE)
+            python_list = (await self._get_source()).text_of(PYTHON_FILE)
             packages = tuple(packages_for(python_list, facts.user_arch))
             try:
                 return await self._build_once(host(python_version(packages)), packages)

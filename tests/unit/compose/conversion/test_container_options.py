@@ -6,9 +6,6 @@ tests/integration/compose/beside_docker compares the usual cases with Docker.
 import pytest
 
 from orchestra.objects.pods.isolation import (
-    OPTIONS_REVISION,
-    OPTIONS_REVISION_LABEL,
-    RUNTIME_LABEL,
     USER_LABEL,
 )
 from orchestra.pb import core
@@ -22,10 +19,6 @@ def node_with(**labels):
     made = node("n1")
     made.metadata.labels.update(labels)
     return made
-
-
-OLD = node_with(**{RUNTIME_LABEL: "namespaces"})
-CURRENT = node_with(**{RUNTIME_LABEL: "namespaces", OPTIONS_REVISION_LABEL: str(OPTIONS_REVISION)})
 
 
 class LinuxFiles(MemoryFiles):
@@ -45,12 +38,9 @@ def convert_secret(text=SECRET, *, mode=0o600, **facts):
     return converted, volume.volumeSource.secret.items[0].mode, converted.options("app").get("files")
 
 
-def test_only_current_agents_get_the_newer_options():
+def test_resource_keys_become_options():
     expected = {"cpuShares": 512, "cpuset": "0", "swapLimit": 2 << 30, "hostUts": True}
-    assert run(service(NEW_KEYS), nodes=[CURRENT]).options("app") == expected
-    converted = run(service(NEW_KEYS), nodes=[OLD])
-    assert converted.options("app") == {}
-    assert converted.notes("warning").count("has an older release") == len(expected)
+    assert run(service(NEW_KEYS)).options("app") == expected
 
 
 def test_pod_security_allows_neither_a_weight_nor_swap():
@@ -103,10 +93,10 @@ def test_the_files_of_a_rootless_nodes_user_belong_to_root():
 
 
 def test_a_secret_that_was_deployed_readable_stays_so():
-    deployed, mode, files = convert_secret(nodes=[OLD])
-    assert (mode, files) == (0o444, None)
+    # This computer does not tell its files' owners.
+    deployed = run(SECRET, disk=MemoryFiles({f"{HOME}/shop/key": (b"secret", 0o600)}))
     for _ in range(2):
-        deployed, mode, files = convert_secret(nodes=[CURRENT], after=deployed)
+        deployed, mode, files = convert_secret(after=deployed)
         assert (mode, files) == (0o444, None)
         assert "stays readable by every user" in deployed.notes("info")
     as_its_owner = service("secrets: [key], user: '1000'", "secrets: {key: {file: key}}")

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.objects.pods.isolation import DOCKER_SOCKET
-from tests.unit.compose.conversion.converting import node, run, service
+from tests.unit.compose.conversion.converting import run, service
 
 
 @pytest.mark.parametrize(
@@ -59,11 +59,3 @@ def test_only_a_program_that_needs_more_gets_a_warning(image, warning):
     converted = run(f"services:\n  app: {{image: '{image}', volumes: ['/var/run/docker.sock:/s']}}")
     assert warning in converted.notes("warning")
     assert bool(warning) == bool(converted.notes("warning"))
-
-
-def test_a_node_that_cannot_serve_the_socket_is_named():
-    nodes = [node("new"), node("old")]
-    nodes[0].status.nodeInfo.kubeletVersion = "v1.34.3+orchestra.0.10.0"
-    nodes[1].status.nodeInfo.kubeletVersion = "v1.34.3+orchestra.0.6.0"
-    assert "on the node old" in run(service("use_api_socket: true"), nodes=nodes).notes("warning")
-    assert not run(service("use_api_socket: true"), nodes=nodes[:1]).notes("warning")

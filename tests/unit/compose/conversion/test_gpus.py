@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.pods.isolation import CDI_DEVICES, RUNTIME_LABEL
+from orchestra.objects.pods.isolation import CDI_DEVICES
 from tests.unit.compose.conversion.converting import node, run, service
 
 
@@ -96,14 +96,6 @@ def test_a_user_who_cannot_list_nodes_keeps_the_gpus_of_the_device_plugin():
     deployed = run(service("gpus: [{count: 1}]"), nodes=nodes_with(2))
     assert gpus_of(run(service("gpus: [{count: 1}]"), nodes=(), after=deployed)) == "1"
     assert run(service("gpus: all"), nodes=()).options("app")["cdiDevices"] == ["nvidia.com/gpu=all"]
-
-
-def test_an_older_agent_gets_no_option_that_it_would_refuse():
-    nodes = nodes_with_specs(NVIDIA, "")
-    nodes[1].metadata.labels[RUNTIME_LABEL] = "namespaces"
-    converted = run(service("gpus: all"), nodes=nodes)
-    assert "cdiDevices" not in converted.options("app")
-    assert "the node n1 has an older release" in converted.notes("warning")
 
 
 def test_a_bad_name_is_an_error():

@@ -1,13 +1,12 @@
 """The names, ports, host names and network policies of a converted Compose project."""
 
-import re
 from typing import Any
 
 import pytest
 
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network import dns_aliases, published_ports
-from orchestra.objects.pods.isolation import RUNTIME_LABEL
+from orchestra.objects.pods.isolation import OPTIONS_REVISION_LABEL, RUNTIME_LABEL
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import core
@@ -139,7 +138,7 @@ def _selects(peers: Any, template: core.PodTemplateSpec) -> bool:
 
 def _old_node(name: str) -> core.Node:
     made = node(name)
-    made.metadata.labels[RUNTIME_LABEL] = "namespaces"
+    made.metadata.labels.update({RUNTIME_LABEL: "namespaces", OPTIONS_REVISION_LABEL: "2"})
     return made
 
 
@@ -162,12 +161,10 @@ def test_no_new_policy_opens_a_closed_namespace_and_an_old_one_stays() -> None:
 
 
 @pytest.mark.parametrize("others", [[], [node("n2")]])
-@pytest.mark.parametrize("odd", [_old_node("n1"), node("n1", enforces_policies=False)])
-def test_a_node_that_cannot_separate_projects_is_named_and_not_avoided(
-    odd: core.Node, others: list[core.Node]
-) -> None:
+def test_a_node_that_cannot_separate_projects_is_named_and_not_avoided(others: list[core.Node]) -> None:
+    odd = node("n1", enforces_policies=False)
     result = run(service(""), nodes=[odd, *others])
-    assert re.search("(too old|no nftables)", result.notes("warning"))
+    assert "no nftables" in result.notes("warning")
     assert not result.all("NetworkPolicy")
     assert not run(service("network_mode: host"), nodes=[odd]).notes("warning")
 

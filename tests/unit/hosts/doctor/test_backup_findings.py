@@ -2,9 +2,8 @@
 
 import pytest
 
-from orchestra.hosts.doctor.backups import backup_findings, restic_findings
+from orchestra.hosts.doctor.backups import restic_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.pb import core
 
 
 @pytest.mark.parametrize(
@@ -23,13 +22,3 @@ def test_restic_is_missed_only_where_backups_need_it(role, flags, has_restic, is
     assert [said in each.problem and "copy restic 0.18" in each.remedy for each in found] == (
         [True] if said else []
     )
-
-
-def test_only_the_last_backup_counts():
-    def event(seconds, type_, reason):
-        return core.Event(lastTimestamp={"seconds": seconds}, type=type_, reason=reason, message="why")
-
-    incomplete = [event(5, "Warning", "BackupsNotPruned"), event(5, "Normal", "BackupSaved")]
-    assert [each.problem for each in backup_findings(incomplete)] == ["scheduled backups: why"]
-    later = [event(9, "Normal", "BackupSaved"), event(9, "Warning", "BackupNeedsKeys")]
-    assert not list(backup_findings(incomplete + later))
