@@ -5,8 +5,6 @@ import shlex
 import pytest
 
 from orchestra import __version__
-from orchestra.base.errors import OrchestraError
-from orchestra.client import SyncClient
 from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs_pod_network
@@ -16,6 +14,16 @@ from tests.released.versions import VERSIONS, old_code
 TOO_OLD = VERSIONS[-2]
 ADDRESS = "127.84.0.1:7170"
 ADVICE = "upgrade through each release in between"
+SYNC_PROGRAM = """
+import sys
+from orchestra.base.errors import OrchestraError
+from orchestra.client import SyncClient
+
+try:
+    SyncClient(sys.argv[1]).delete("namespaces", "", "shop")
+except OrchestraError as error:
+    print(error)
+"""
 
 
 async def test_a_client_neither_reads_from_nor_writes_to_such_a_master(tmp_path):
@@ -26,8 +34,8 @@ async def test_a_client_neither_reads_from_nor_writes_to_such_a_master(tmp_path)
         for words in (("get", "namespaces"), ("create", "namespace", "shop")):
             code, _, said = await site.run(*words, "-s", ADDRESS)
             assert (code, f"runs Orchestra {TOO_OLD}" in said, ADVICE in said) == (1, True, True), said
-        with SyncClient(ADDRESS) as client, pytest.raises(OrchestraError, match=ADVICE):
-            client.list("namespaces")
+        program = await site.python(SYNC_PROGRAM, ADDRESS)
+        assert ADVICE in (await program.communicate())[0].decode()
         assert "shop" not in await site.printed("get", "namespaces", "-s", ADDRESS, code=old)
 
 

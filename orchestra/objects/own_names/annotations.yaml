@@ -1109,11 +1109,10 @@ sections:
       see: reference/compose.md#volumes
     orchestra.dev/compose-stopped:
       where: annotation of a workload, and node selector of a DaemonSet
-      by: "`orchestra compose stop`"
+      by: "`orchestra compose stop` of an earlier release"
       means: >-
-        The service was stopped by removing its pods, because an agent is too old to keep them. The annotation
-        has the number of replicas that `orchestra compose start` restores. The node selector keeps a
-        DaemonSet's pods off all nodes.
+        The service was stopped by removing its pods. The annotation has the number of replicas that
+        `orchestra compose start` restores. The node selector keeps a DaemonSet's pods off all nodes.
       see: reference/compose.md#stopped-containers
     orchestra.dev/compose-volume:
       where: annotation of a PersistentVolumeClaim
