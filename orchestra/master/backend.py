@@ -65,6 +65,10 @@ class StoreBackend(Protocol):
         """Returns the names of all masters. On etcd the result is empty."""
         ...
 
+    async def masters_not_ready(self) -> list[str]:
+        """Returns the masters that are down, or read only older formats of the store. Raises: ApiError."""
+        ...
+
     def image_replica_count(self) -> int:
         """Returns how many masters should have a copy of each image in the image registry.
 

@@ -183,6 +183,7 @@ class ControlPlane:
 
     async def catch_up(self, term: LeaderTerm) -> None:
         """Begins a term. Returns once the caches contain everything that earlier leaders have written."""
+        await self.objects.guarded_store.barrier.wait()
         # Stop merging changes of pods, and deliver those that were held back. They were written under the
         # previous leader, and once the guards are set, handlers would take them for changes of this term.
         self.informers.of(POD).set_coalescing(is_on=False)

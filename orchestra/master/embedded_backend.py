@@ -13,8 +13,9 @@ from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.backups import BackupsService
-from orchestra.api.grpc.members import Members
+from orchestra.api.grpc.members import Members, hex_id
 from orchestra.base.clock import SystemClock
+from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.system.portability import sync_directory
 from orchestra.master.backups.settings import BackupSettings
@@ -34,6 +35,7 @@ from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.store_format import STORE_FORMAT
 from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MembershipRefused
@@ -80,6 +82,7 @@ class EmbeddedBackend:
         self._started_insecure = gate is not None and not gate.keys.is_secure
         self._settings = settings
         self._member = member
+        self._ask_hello = ask_hello
         self.contact = member.contact
         self._own_member = OwnMember(settings, member, ask_hello)
         self._transport = transport
@@ -167,6 +170,19 @@ class EmbeddedBackend:
     def names(self) -> tuple[str, ...]:
         """Returns the names of all members that have one."""
         return tuple(info.name for info in self._member.membership() if info.name)
+
+    async def masters_not_ready(self) -> list[str]:
+        """Asks each member, because one that was rolled back would not withdraw a stored answer."""
+        member = self._member
+        others = [info for info in member.membership() if info.id != int(member.member_id, 16)]
+        addresses = [address for info in others for address in info.peer_addresses]
+        answers = await self._ask_hello(addresses, cluster=member.cluster_id)
+        ready = {
+            each.member
+            for each in answers.values()
+            if not isinstance(each, ApiError) and each.readable_format >= STORE_FORMAT
+        }
+        return [info.name or hex_id(info.id) for info in others if info.id not in ready]
 
     def image_replica_count(self) -> int:
         """Returns how many masters store the built-in registry's images: all members, even those down."""

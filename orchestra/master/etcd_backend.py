@@ -26,6 +26,7 @@ from orchestra.store.kv.election import LeaderElection
 from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
 from orchestra.store.kv.etcd.presence import MasterPresence
 from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import as_api_errors
 from orchestra.store.replication.health import GroupContact
@@ -91,6 +92,14 @@ class EtcdBackend:
         """Returns no names, because masters on etcd form no Raft group."""
         return ()
 
+    async def masters_not_ready(self) -> list[str]:
+        """A master that is down is known only from the cluster's keys, which an open cluster lacks."""
+        keys = self.gate.keys
+        with as_api_errors():
+            running = await self._presence.readable_formats()
+        down = set(keys.trust.masters) - {keys.name, *(name for name, _ in running)}
+        return sorted(down | {name for name, readable in running if readable < STORE_FORMAT})
+
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
         supervisor.start("presence", lambda: self._presence.keep(api_address))
@@ -148,6 +157,7 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         port = int(settings.listen.rpartition(":")[2])
         election = EtcdElection(store, settings.name, settings.api_address(port))
         log.info("opened the store", etcd=",".join(settings.etcd), revision=store.revision)
+        checked_format((await store.range(Range(FORMAT_KEY))).kvs, "the store in etcd")
         # The cluster is new if etcd has no namespace `default`. Only then may `open_gate` generate the
         # cluster's cryptographic keys.
         namespaces = await store.range(Range(NAMESPACE.key("", NAMESPACE_DEFAULT).encode(), count_only=True))

@@ -40,6 +40,7 @@ from orchestra.master.parts import MasterParts
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.security import connect_gate
 from orchestra.master.settings import MasterSettings, host_of
+from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.master.tree.server import start_access_actors, start_api_actors, start_member_actors
 from orchestra.master.web import HttpDispatcher
 from orchestra.objects.pattern_worker_hook import PatternAnswer, PatternWorker
@@ -49,6 +50,7 @@ from orchestra.security.access.filters.guard import PortGuard
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.guarded_store import WriteBarrier
 
 log = get_logger("master")
 
@@ -163,6 +165,8 @@ async def serve(
         if extend is not None:
             extend(parts)
         start_access_actors(parts)
+        migrator = StoreMigrator(parts.objects, backend.masters_not_ready, network.choose_ranges)
+        parts.supervisor.start("migrations", migrator.run)
         await _wait_writable(parts.objects, backend.gate.keys, network)
         start_api_actors(parts)
         port = parts.port = await server.start(settings.listen, settings.further_hosts)
@@ -171,8 +175,13 @@ async def serve(
             log.info("serving", master=settings.name, listen=settings.listen, port=port)
             async with _serve_metrics(settings.metrics_listen, server):
                 notify.report_ready("serving")  # To systemd, like sd_notify.
-                # `failed` and `keep_initializing` never return, and end only by raising.
-                await first_of(stop.wait(), backend.failed(), network.keep_initializing())
+                # The last three never return, and end only by raising.
+                await first_of(
+                    stop.wait(),
+                    backend.failed(),
+                    network.keep_initializing(),
+                    refuse_newer_format(backend.store),
+                )
                 if stop.is_set():
                     parts.planned_stop.record()
                 await backend.transfer_leadership()
@@ -194,6 +203,7 @@ async def _assemble(
         parts = MasterParts(backend, live, supervisor)
         started_seconds = clock.wall_ns() // NS_PER_SECOND
         objects, secrets, changes = await connect_gate(backend, settings, clock)
+        objects.guarded_store.barrier = WriteBarrier("this master has not read or migrated the store yet")
         election = backend.election
         gate = backend.gate
         network = stack.enter_context(contextlib.closing(MasterNetwork(objects, settings, gate.keys)))
@@ -310,5 +320,5 @@ async def _wait_writable(objects: ObjectStore, keys: MasterKeys, network: Master
             await network.initialize()
             await objects.guarded(guards=()).ensure_namespaces()
     except (ApiError, TimeoutError) as error:
-        why = str(error) or "no majority of masters answers, or this one is still applying its log"
+        why = str(error) or "no majority of masters answers, or this one is still loading its store"
         log.warning("the store is not writable yet", why=why)

@@ -2,8 +2,9 @@
 
     store/    the masters' store, and objects that are restored from a backup
     node/     an agent's data directory
+    user/     the files on a user's computer
 
-Each has a format number, and a module `mNNN_subject.py` for each migration, which leads to the format NNN.
-Data without a number has the format 0. The number is raised after the migration's last write, so a crash
-repeats the migration, and every migration must be idempotent.
+Each migration is a module `mNNN_subject.py`, and leads to the format NNN. Data without a format number has
+the format 0. The number is raised after the migration's last write, so a crash repeats the migration, and
+every migration must be idempotent.
 """

@@ -1,15 +1,22 @@
 """Backups and masters' data directories of released versions, read without a master that could change them."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from orchestra.control.controllers.workloads.plans.deployment_revisions import template_hash
+from orchestra.migrations.store.runner import migrate
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.kinds import CONTROLLER_REVISION, KINDS, POD
 from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.keyring.master_keys import MasterKeys
+from orchestra.store.kv.contract import Store
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
+from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
 from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.persistence.backup_archive import snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
@@ -18,6 +25,13 @@ from orchestra.store.replication.backups.offline import save_offline
 from orchestra.store.replication.storage.datadir import read_machine
 from tests.integration.api_master import serving
 from tests.released.stored import KEYS, kinds, lost, objects, printed, released_objects
+from tests.unit.migrations.old_stores import (
+    add_old_forms,
+    choose_ranges,
+    contents,
+    killed_at_each_write,
+    objects_of,
+)
 
 
 def machine_of(backup: Path) -> KvStateMachine:
@@ -26,15 +40,19 @@ def machine_of(backup: Path) -> KvStateMachine:
     return read_machine(read_chunks(disk, backup, None, "", snapshot_length(disk, backup)), backup)[1]
 
 
+def decrypting(release: Path, store: MemoryStore) -> Store:
+    keys = restored_keys(store.machine, release / KEYS)
+    return EncryptedStore(store, MasterKeys("m1", None, (), keys)) if keys else store
+
+
 async def check(release: Path, backup: Path, *, status_differs: tuple[str, ...] = ()) -> None:
-    """Every object is there as it was printed; so are the revisions and etcd's own keys.
+    """After the migrations, every object is there as it was printed; so are the revisions and etcd's own keys.
 
     Of the kinds in `status_differs`, only the spec is compared.
     """
     machine, before = machine_of(backup), released_objects(release)
-    store = MemoryStore(machine=machine)
-    if keys := restored_keys(machine, release / KEYS):
-        store = EncryptedStore(store, MasterKeys("m1", None, (), keys))
+    store = decrypting(release, MemoryStore(machine=machine))
+    await migrate(objects_of(store), choose_ranges)
     async with serving(store, bundled_definitions=bundled_definitions()) as master:
         now = objects(await printed(master.address, "get", kinds(before), "-A", "-o", "yaml"))
         history = await printed(master.address, "rollout", "history", "-n", "shop", "deploy/front")
@@ -66,3 +84,33 @@ async def test_a_data_directory_holds_what_was_printed(
     await check(
         release, tmp_path / "backup", status_differs=("Node", "DaemonSet", "Ingress", "Gateway", "Service")
     )
+
+
+async def revisions(store: Store) -> dict[tuple[str, str], object]:
+    """Returns all that decides whether a controller replaces pods."""
+    found = {}
+    for kind in KINDS:
+        for obj in (await objects_of(store).list(kind)).items:
+            template = template_of(obj)
+            if template is not None or kind in (CONTROLLER_REVISION, POD):
+                content = template_hash(template, None) if template else getattr(obj, "data", None)
+                found[kind.kind, obj.metadata.uid] = (
+                    obj.metadata.generation,
+                    dict(obj.metadata.labels),
+                    content,
+                )
+    return found
+
+
+async def test_migrations_are_killed_at_each_write_and_change_no_revision(release: Path) -> None:
+    recorded = MemoryStore(machine=machine_of(release / "backup.snapshot"))
+    wrap = partial(decrypting, release)
+    await add_old_forms(wrap(recorded))
+    before = await revisions(wrap(recorded))
+    stores = [each async for each in killed_at_each_write(recorded, wrap)]
+    await migrate(objects_of(wrap(recorded)), choose_ranges)
+    assert await revisions(wrap(recorded)) == before
+    assert format_of(recorded.machine, "") == STORE_FORMAT
+    assert len(stores) > STORE_FORMAT
+    for store in stores:
+        assert await contents(wrap(store)) == await contents(wrap(recorded))

@@ -17,7 +17,9 @@ from orchestra.base.errors import OrchestraError
 from orchestra.base.system.files import file_to_replace
 from orchestra.base.system.portability import O_BINARY
 from orchestra.cli.kubeconfig.locations import MARK_NAME
+from orchestra.cli.kubeconfig.profiles import saved_profiles
 from orchestra.client.context_writing import write_file
+from orchestra.migrations.user.m001_kubeconfig_origin import origin_from_name
 from orchestra.objects.syntax.documents import BYTES_MAX, read_value
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
@@ -56,8 +58,20 @@ class Entries(NamedTuple):
     user: Mapping[str, Any]
     # The context's namespace. With "", an existing context keeps its namespace.
     namespace: str = ""
-    # None in entries that were written by Orchestra 0.5.0, which did not record an origin.
-    origin: Origin | None = None
+    origin: Origin = Origin()
+
+    @property
+    def server(self) -> str:
+        """The HOST:PORT of the cluster's server."""
+        return str(self.cluster.get("server")).partition("://")[2]
+
+    @property
+    def profile_path(self) -> str:
+        """The profile that the user's credential plugin reads, or "" without a plugin."""
+        match self.user:
+            case {"exec": {"args": [*_, str(path)]}}:
+                return path
+        return ""
 
 
 def _validated_kubeconfig(content: Any) -> dict[str, Any]:
@@ -92,15 +106,16 @@ def _with_origin(extensions: list[Any], origin: Origin) -> list[Any]:
     return [*others, {"name": _ORIGIN_EXTENSION, "extension": recorded}]
 
 
-def _origin_of(cluster: Mapping[str, Any]) -> Origin | None:
-    for each in cluster["extensions"]:
+def _origin_of(entries: Entries) -> Origin:
+    for each in entries.cluster["extensions"]:
         match each:
             case {"extension": {"local-master": str(master), "context": str(context)} as recorded} if (
                 each.get("name") == _ORIGIN_EXTENSION
             ):
                 masters = tuple(map(str, recorded.get("masters") or ()))
                 return Origin(master, context, bool(recorded.get("direct")), masters)
-    return None
+    profile = saved_profiles().get(entries.profile_path)
+    return Origin(*origin_from_name(entries.name, profile.masters if profile else [entries.server]))
 
 
 def with_entries(
@@ -129,7 +144,7 @@ def with_entries(
             if is_replaceable and old and key in old
         }
         value = {"extensions": [_MARK], **kept, **new}
-        if entry_type == "cluster" and entries.origin is not None:
+        if entry_type == "cluster":
             value["extensions"] = _with_origin(value["extensions"], entries.origin)
         if entry_type == "context" and entries.namespace:
             value["namespace"] = entries.namespace
@@ -187,7 +202,8 @@ def read_orchestra_entries(file: str) -> list[Entries]:
         name = str(entry.get("name"))
         cluster = entry.get("cluster")
         if _is_written_by_orchestra(cluster) and _is_written_by_orchestra(users.get(name)):
-            found.append(Entries(name, cluster, users[name], origin=_origin_of(cluster)))
+            entries = Entries(name, cluster, users[name])
+            found.append(entries._replace(origin=_origin_of(entries)))
     return found
 
 

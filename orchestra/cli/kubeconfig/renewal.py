@@ -17,7 +17,6 @@ from orchestra.base.addresses import host_and_port, is_loopback
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.kubeconfig.files import (
     Entries,
-    Origin,
     current_context,
     merge_into,
     read_orchestra_entries,
@@ -51,13 +50,13 @@ async def renew_entries(cluster: KnownCluster, credentials: Credentials, report:
     from orchestra.cli.kubeconfig.entries import build_entries
     from orchestra.client import Client
 
-    for file, old, origin in _entries_of(cluster, report):
+    for file, old in _entries_of(cluster, report):
         try:
             async with Client(",".join(cluster.masters), credentials=credentials) as client:
-                masters = list(origin.masters or cluster.masters)
+                masters = list(old.origin.masters or cluster.masters)
                 if await _is_current(old, client, masters):
                     continue
-                built = await build_entries(client, credentials, masters, old.name, origin, report)
+                built = await build_entries(client, credentials, masters, old.name, old.origin, report)
             remarks = merge_into(file, built.entries, use=False)
         except OrchestraError as error:
             report(f'warning: the context "{old.name}" in {file} may be that of an earlier cluster: {error}')
@@ -76,9 +75,9 @@ def warn_of_stopped_cluster(cluster: KnownCluster, report: Reporter) -> None:
     with contextlib.suppress(OrchestraError):
         current = current_context(file)
         for entries in read_orchestra_entries(file):
-            master = entries.origin.local_master if entries.origin else ""
+            master = entries.origin.local_master
             # Both addresses are tried, because the entries' server may be a load balancer for the masters.
-            if entries.name == current and master and _refuses_connections(_server(entries), master):
+            if entries.name == current and master and _refuses_connections(entries.server, master):
                 report(
                     f'warning: kubectl uses the context "{current}", whose cluster at {master} does not run. '
                     f"To use this one: orchestra config kubeconfig --server={cluster.masters[0]}"
@@ -102,11 +101,11 @@ def _refuses_connections(*addresses: str) -> bool:
 
 def remove_entries(cluster: KnownCluster, report: Reporter) -> None:
     """Removes the entries of a cluster that has ended, and the profiles with their credentials."""
-    for file, entries, _ in _entries_of(cluster, report):
+    for file, entries in _entries_of(cluster, report):
         try:
             remarks = remove_from(file, entries.name)
             for path, profile in saved_profiles().items():
-                if path == _profile_path(entries) or profile.token == entries.user.get("token"):
+                if path == entries.profile_path or profile.token == entries.user.get("token"):
                     delete_profile(path)
         except OrchestraError as error:
             report(f'warning: cannot remove the context "{entries.name}": {error}')
@@ -115,8 +114,8 @@ def remove_entries(cluster: KnownCluster, report: Reporter) -> None:
             report(line)
 
 
-def _entries_of(cluster: KnownCluster, report: Reporter) -> Iterator[tuple[str, Entries, Origin]]:
-    """Yields the entries that belong to a cluster or to its predecessor, each with its file and origin."""
+def _entries_of(cluster: KnownCluster, report: Reporter) -> Iterator[tuple[str, Entries]]:
+    """Yields the entries that belong to a cluster or to its predecessor, each with its file."""
     for file in paths_with_orchestra_entries(os.environ):
         try:
             found = read_orchestra_entries(file)
@@ -124,38 +123,18 @@ def _entries_of(cluster: KnownCluster, report: Reporter) -> Iterator[tuple[str, 
             report(f"warning: {error}")
             continue
         for entries in found:
-            origin = entries.origin or _guessed_origin(entries, cluster)
+            origin = entries.origin
             if cluster.context:
                 belongs = origin.context == cluster.context
             else:
                 belongs = origin.local_master.replace("localhost:", "127.0.0.1:") in cluster.masters
             if belongs:
-                yield file, entries, origin
-
-
-def _guessed_origin(entries: Entries, cluster: KnownCluster) -> Origin:
-    """Orchestra 0.5.0 recorded no origin. Its entries are recognized by their default names and servers."""
-    from orchestra.cli.kubeconfig.entries import default_name
-
-    profile = saved_profiles().get(_profile_path(entries))
-    servers = profile.masters if profile else [_server(entries)]
-    if cluster.context:
-        return Origin(context=cluster.context) if entries.name == f"orchestra-{cluster.context}" else Origin()
-    named = (each for each in cluster.masters if each in servers and entries.name == default_name(each))
-    return Origin(local_master=next(named, ""))
-
-
-def _profile_path(entries: Entries) -> str:
-    """The profile that the entries' credential plugin reads, or "" if they have no plugin."""
-    match entries.user:
-        case {"exec": {"args": [*_, str(path)]}}:
-            return path
-    return ""
+                yield file, entries
 
 
 async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]) -> bool:
     """Whether the entries trust the CA of the client's cluster, and name a server that belongs to it."""
-    profile = saved_profiles().get(_profile_path(entries))
+    profile = saved_profiles().get(entries.profile_path)
     if (await client.whoami()).name == UNSECURED.name:
         # The cluster runs without access control, and so serves plain HTTP. Entries that were written for an
         # earlier cluster with TLS do not fit it.
@@ -170,14 +149,8 @@ async def _is_current(entries: Entries, client: "Client", masters: Sequence[str]
     servers = {*masters, (await client.version()).cluster_address}
     # The load balancer that `orchestra up` runs on this machine gets a new port if its old one is already
     # taken. The entries may then still name the old port.
-    has_moved = not profile and is_loopback(_server(entries)) and _server(entries) not in servers
-    # Entries without an origin (from Orchestra 0.5.0) are only checked for trust.
-    return is_trusted and not (has_moved and entries.origin)
-
-
-def _server(entries: Entries) -> str:
-    """Returns the HOST:PORT of the entries' server."""
-    return str(entries.cluster.get("server")).partition("://")[2]
+    has_moved = not profile and is_loopback(entries.server) and entries.server not in servers
+    return is_trusted and not has_moved
 
 
 def _trusts_one_of(entries: Entries, authorities: bytes) -> bool:

@@ -9,6 +9,7 @@ from typing import TypeAlias
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
+from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.kinds import KINDS, REGISTRY, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
 from orchestra.objects.ownership.packing import with_expanded_fields
@@ -19,27 +20,29 @@ from orchestra.security.access.encryption.encrypted_store import decrypt_value, 
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue, Range
+from orchestra.store.mvcc.store_format import format_of
 
 # An object of a built-in kind, or a custom resource.
 SavedObject: TypeAlias = ApiObject | ParsedObject
 
 
 class StoredObjects:
-    """The objects in a backup. `keyring` decrypts the Secrets. The methods raise OrchestraError."""
+    """A backup's objects in today's form. `keyring` decrypts the Secrets. Methods raise OrchestraError."""
 
     def __init__(self, store: KvStateMachine, keyring: Keyring) -> None:
         self._store = store
         self._keyring = keyring
+        self._format = format_of(store, "the backup")
 
     def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns an object of a built-in kind, or None if the backup lacks it."""
         found = self._store.range(Range(kind.key(namespace, name).encode())).kvs
-        return self._decode(kind.message, found[0]) if found else None
+        return self._current(kind, found[0]) if found else None
 
     def of_kind(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Returns the objects of a built-in kind, in one namespace or in all."""
         prefix = f"{kind.prefix}{namespace}/" if namespace else kind.prefix
-        return [self._decode(kind.message, kv) for kv in self._below(prefix)]
+        return [self._current(kind, kv) for kv in self._below(prefix)]
 
     def in_namespace(self, namespace: str) -> list[tuple[Kind, SavedObject]]:
         """Returns all objects of a namespace, each with its kind."""
@@ -57,6 +60,11 @@ class StoredObjects:
 
     def _below(self, prefix: str) -> list[KeyValue]:
         return list(self._store.range(Range(prefix.encode(), prefix_end(prefix.encode()))).kvs)
+
+    def _current(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
+        obj = self._decode(kind.message, kv)
+        migrate_object(kind, obj, self._format)
+        return obj
 
     def _decode(self, message: type[ObjectT], kv: KeyValue) -> ObjectT:
         # An encrypted value names its encryption key by a number that starts at 1. It is 0 for plain text.

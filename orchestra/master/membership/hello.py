@@ -1,11 +1,12 @@
 """Answers Hello, the RPC with which another master asks for this master's cluster id and Raft members.
 
-A master calls Hello at its first start, when it suspects that it was removed from the group, and when it
-leads and a member does not respond.
+A master calls Hello at its first start, before a migration, when it suspects that it was removed from the
+group, and when it leads and a member does not respond.
 """
 
 from orchestra.base.errors import Unavailable
 from orchestra.pb import raft_v1_pb2 as pb
+from orchestra.store.mvcc.store_format import STORE_FORMAT
 from orchestra.store.raft.encoding import configuration_to_wire
 from orchestra.store.replication.member import Member
 
@@ -48,6 +49,7 @@ def _answer(member: Member) -> pb.HelloResponse:
         cluster=member.cluster_id,
         member=int(member.member_id, 16),
         leader=member.leader,
+        readable_format=STORE_FORMAT,
         configuration=configuration_to_wire(
             raft.configuration_at(raft.commit) if is_leader else raft.configuration
         ),

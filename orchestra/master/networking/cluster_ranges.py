@@ -28,9 +28,8 @@ from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
-from orchestra.objects.exposure.nodes import place_of
-from orchestra.objects.exposure.policy import first_policy, policy_of
-from orchestra.objects.kinds import NODE, SERVICE_CIDR
+from orchestra.objects.exposure.policy import NEW_POLICY
+from orchestra.objects.kinds import SERVICE_CIDR
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import (
     KUBERNETES,
@@ -91,6 +90,7 @@ class MasterNetwork:
         Raises: ApiError from the store; OrchestraError for a flag that conflicts with the cluster or the
         machine.
         """
+        await self._objects.guarded_store.barrier.wait()
         # These writes bypass admission webhooks and admission policies.
         with writing_as(EXEMPT):
             await self._initialize()
@@ -108,8 +108,6 @@ class MasterNetwork:
                 f"--encryption applies only to a new cluster, and this one has {encryption}: "
                 f"change it with `orchestra mesh encrypt {requested.encryption}`"
             )
-        if policy_of(service_cidr.metadata.annotations) is None:
-            service_cidr = await self._add_exposure_policy()
         if requested.pool:
             try:
                 service_cidr = await self._objects.mutate(
@@ -122,19 +120,6 @@ class MasterNetwork:
                 raise OrchestraError(f"--load-balancer-pool: {error}") from None
         self._changed(None, service_cidr)
         self._is_initialized = True
-
-    async def _add_exposure_policy(self) -> "networking.ServiceCIDR":
-        """Records the sites at which an upgraded cluster keeps serving everything that it has served."""
-        nodes = (await self._objects.list(NODE)).items
-        youngest = max((node.metadata.creationTimestamp.seconds for node in nodes), default=0)
-        annotations = first_policy([place_of(node, is_alone=len(nodes) == 1) for node in nodes], youngest)
-
-        def add(live: "networking.ServiceCIDR") -> None:
-            # Another master may have been first.
-            if policy_of(live.metadata.annotations) is None:
-                live.metadata.annotations.update(annotations)
-
-        return await self._objects.mutate(SERVICE_CIDR, "", KUBERNETES, add)
 
     async def keep_initializing(self) -> None:
         """Retries `initialize` until it succeeds, then waits until cancelled. Raises: OrchestraError."""
@@ -155,6 +140,16 @@ class MasterNetwork:
 
     async def _create_ranges(self) -> "networking.ServiceCIDR":
         """Chooses and stores a new cluster's ranges. If another master was first, returns its choice."""
+        ranges = await self.choose_ranges()
+        service_cidr = replace(ranges, encryption=ranges.encryption or sites.SITES).service_cidr()
+        service_cidr.metadata.annotations.update(NEW_POLICY)
+        try:
+            return await self._objects.create(service_cidr)
+        except AlreadyExists:
+            return await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
+
+    async def choose_ranges(self) -> ClusterRanges:
+        """Chooses ranges from the flags and this machine's networks, and reserves them here."""
         routes = machine_networks.routes()
         addresses = machine_addresses()
         # The host at which other machines reach this master. The port is a placeholder.
@@ -172,20 +167,9 @@ class MasterNetwork:
             ]
             ranges, notes = range_choice.choose(self._settings.ranges, ip_versions, routes, others)
             self._reservations.hold(self._provisional_name, (*ranges.pods, *ranges.services))
-        ranges = range_choice.with_api_family(ranges, own_address)
-        # A cluster of release 0.3.0 has Nodes but no stored ranges, and its agents cannot encrypt.
-        is_upgraded = bool((await self._objects.list(NODE, limit=1)).items)
-        ranges = replace(ranges, encryption=ranges.encryption or (sites.OFF if is_upgraded else sites.SITES))
-        service_cidr = ranges.service_cidr()
-        if not is_upgraded:
-            service_cidr.metadata.annotations.update(first_policy(nodes=()))
-        try:
-            service_cidr = await self._objects.create(service_cidr)
-        except AlreadyExists:
-            return await self._objects.get(SERVICE_CIDR, "", KUBERNETES)
         for note in notes:
             log.info(note)
-        return service_cidr
+        return range_choice.with_api_family(ranges, own_address)
 
     def _changed(self, old: "networking.ServiceCIDR | None", new: "networking.ServiceCIDR | None") -> None:
         """Applies changed ranges, reserves them on this machine, and warns of overlaps."""

@@ -1,1 +1,1 @@
-"""The migrations of the masters' store."""
+"""The migrations of the masters' store. `migration.py` has their interface, and `runner.py` their list."""

@@ -18,6 +18,8 @@ INHERITED_UNTIL: Final = "orchestra.dev/inherited-exposure-until"
 TRUSTED_NETWORKS: Final = "orchestra.dev/trusted-networks"
 ROUTED_NETWORKS: Final = "orchestra.dev/routed-networks"
 NETWORKS_MAX: Final = 256
+# The annotations of a new cluster.
+NEW_POLICY: Final[Mapping[str, str]] = {DEFAULT_SCOPE: sites_scope([DEFAULT_SITE])}
 
 
 def parse_networks(text: str) -> tuple[Network, ...]:
@@ -76,7 +78,7 @@ class Policy:
 
 
 def policy_of(annotations: Mapping[str, str]) -> Policy | None:
-    """Returns the stored policy, or None while the masters run a release that keeps nothing private."""
+    """Returns the stored policy, or None if the annotations have none."""
     if not annotations.get(DEFAULT_SCOPE):
         return None
     until = annotations.get(INHERITED_UNTIL, "")
@@ -100,18 +102,3 @@ def stored_networks(text: str) -> tuple[Network, ...]:
         return parse_networks(text)
     except ValueError:
         return ()
-
-
-def first_policy(nodes: Collection[NodePlace], youngest_seconds: int = 0) -> dict[str, str]:
-    """Returns the annotations for a cluster without a policy. One that has nodes is being upgraded.
-
-    `youngest_seconds` is the latest creationTimestamp of a node.
-    """
-    if not nodes:
-        return {DEFAULT_SCOPE: sites_scope([DEFAULT_SITE])}
-    sites = sorted({site for node in nodes for site in node.sites})
-    return {
-        DEFAULT_SCOPE: scope_of_cluster(nodes),
-        INHERITED_SITES: ",".join(sites),
-        INHERITED_UNTIL: str(youngest_seconds),
-    }

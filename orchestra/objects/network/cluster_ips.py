@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_network
 from typing import Final
 
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges, Network, special_use
-from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
+from orchestra.objects.validation.addresses import FAMILIES, family_of
 from orchestra.objects.validation.service_addresses import HEADLESS, PREFER_DUAL, REQUIRE_DUAL, SINGLE_STACK
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, networking
@@ -22,18 +22,11 @@ _MANAGED_BY: Final = "ipallocator.k8s.io"
 
 
 def addresses_of(service: core.Service | None) -> list[str]:
-    """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects.
-
-    Services that an old release (0.3.0) has stored may have unvalidated clusterIPs. So this skips invalid
-    addresses, and keeps only the first address of each IP family.
-    """
+    """Returns the Service's cluster IPs in canonical form, which is the name of their IPAddress objects."""
     if service is None or service.spec.type == "ExternalName" or service.spec.clusterIP == HEADLESS:
         return []
-    by_family: dict[str, str] = {}
-    for text in dict.fromkeys((service.spec.clusterIP, *service.spec.clusterIPs)):
-        if text and not ip_problem(text):
-            by_family.setdefault(family_of(text), str(ip_address(text)))
-    return list(by_family.values())
+    texts = (service.spec.clusterIP, *service.spec.clusterIPs)
+    return list(dict.fromkeys(str(ip_address(text)) for text in texts if text))
 
 
 def is_complete(service: core.Service) -> bool:

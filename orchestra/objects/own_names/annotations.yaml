@@ -32,7 +32,6 @@ unlisted:
   orchestra.dev/holder: a claim inside ServiceAccount tokens
   orchestra.dev/requester: a claim inside ServiceAccount tokens
   orchestra.dev/snapshot-protection: the finalizer of a VolumeSnapshot
-  orchestra.dev/token: an obsolete annotation, which the leader only removes
 sections:
 - title: Annotations that you set
   form: annotation

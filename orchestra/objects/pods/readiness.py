@@ -16,11 +16,11 @@ SITE_CUT_OFF: Final = "SiteCutOff"
 UNSEEN_EXIT_REASONS: Final = ("Unknown", "ContainerStatusUnknown")
 # The status that the dashboard's overview gives a pod that is ready, but has crashed a moment ago.
 RESTARTING: Final = "Restarting"
-# The condition of a pod with a rule RestartAllContainers. Agents up to 0.6.0 call it PodRestartInPlace.
+# The condition of a pod with a rule RestartAllContainers.
 ALL_RESTARTING: Final = "AllContainersRestarting"
 # The types of pod conditions that the node's agent writes. Those of readiness gates are not among them.
 AGENT_CONDITIONS: Final = (
-    "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodRestartInPlace",
+    "PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady",
     "PodResizePending", "PodResizeInProgress", "DisruptionTarget", ALL_RESTARTING,
 )  # fmt: skip
 # For each container with Docker options, the agent also writes a condition whose type is this prefix and the

@@ -6,6 +6,7 @@ only while their master is the leader, so that the late writes of a deposed lead
 Code that uses the key-value store directly, such as a watch, converts its errors with `as_api_errors`.
 """
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -39,6 +40,8 @@ RETRY_AFTER_MS = 200
 NOT_THE_LEADER = "no longer the leader: nothing was written; retry with the master that leads now"
 
 TIMEOUT_SECONDS = 10.0
+# How long a write waits at a `WriteBarrier`.
+_BARRIER_SECONDS = 2.0
 
 
 def _expired(error: Compacted) -> ApiError:
@@ -106,6 +109,28 @@ class CommitResult:
     current_kvs: Sequence[KeyValue | None] = ()
 
 
+class WriteBarrier:
+    """Holds back writes until it is lifted. `reason` explains it to clients, and is "" once it is lifted."""
+
+    def __init__(self, reason: str = "") -> None:
+        self.reason = reason
+        self._lifted = asyncio.Event()
+
+    def lift(self) -> None:
+        self.reason = ""
+        self._lifted.set()
+
+    async def wait(self, seconds: float | None = None) -> None:
+        """Waits until it is lifted. Raises: Unavailable after `seconds`."""
+        if not self.reason:
+            return
+        try:
+            await asyncio.wait_for(self._lifted.wait(), seconds)
+        except TimeoutError:
+            message = f"nothing was written: {self.reason}"
+            raise Unavailable(message, retry_after_ms=RETRY_AFTER_MS, not_done=True) from None
+
+
 class GuardedStore:
     """Reads and writes the key-value store, with a deadline on each call.
 
@@ -117,6 +142,8 @@ class GuardedStore:
     ) -> None:
         self.unguarded = store
         self.guards = tuple(guards)
+        # A master replaces it with one that stands until its store may be used.
+        self.barrier = WriteBarrier()
         self._deadlines = SharedTimeout(timeout_seconds)
 
     async def range(self, request: Range) -> RangeResult:
@@ -161,6 +188,8 @@ class GuardedStore:
 
         Raises: Unavailable (also when a guard does not hold), DeadlineExceeded.
         """
+        if self.barrier.reason:
+            await self.barrier.wait(_BARRIER_SECONDS)
         failure: list[Op] = [*map(Range, read_on_failure)]
         if self.guards:
             # A nested transaction that only evaluates the guards shows whether they caused the failure.

@@ -130,7 +130,7 @@ class ObjectStore(PodWriter):
         It shares this one's data and caches. Its writes do not come from API requests, so it omits the
         admission plugins that check the requesting user.
         """
-        return ObjectStore(
+        guarded = ObjectStore(
             self.store,
             clock=self.clock,
             rng=self.rng,
@@ -145,6 +145,8 @@ class ObjectStore(PodWriter):
             configurations=self.review_dispatcher.configurations,
             webhooks=self.webhooks,
         )
+        guarded.guarded_store.barrier = self.guarded_store.barrier
+        return guarded
 
     @property
     def guarded_store(self) -> GuardedStore:

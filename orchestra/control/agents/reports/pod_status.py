@@ -11,7 +11,7 @@ from orchestra.pb import core, meta
 # The API server and the scheduler set these fields. If a report lacks one, its stored value is kept.
 _KEPT_FIELDS: Final = ("qosClass", "nominatedNodeName")
 # Temporary conditions that only the agent sets. They are removed when its report lacks them.
-_TEMPORARY_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress", "PodRestartInPlace")
+_TEMPORARY_CONDITIONS: Final = ("PodResizePending", "PodResizeInProgress")
 
 
 def merged_status(

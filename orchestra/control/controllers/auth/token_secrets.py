@@ -21,9 +21,6 @@ from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
 from orchestra.store.informer import latest
 
-# An obsolete annotation that Orchestra 0.5.0 and earlier added to token Secrets. The controller removes it,
-# because Terraform reports it as a difference from the user's configuration.
-_FORMER_ANNOTATION: Final = "orchestra.dev/token"
 # The index of token Secrets by `NAMESPACE/NAME` of their ServiceAccount.
 _BY_ACCOUNT: Final = "token-account"
 
@@ -109,7 +106,6 @@ class TokenSecretsReconciler:
         data[service_account_files.NAMESPACE] = secret.metadata.namespace.encode()
         # Replace the token unless it is signed with the current key, and is bound to this Secret.
         key_id = await self._authority.token_key()
-        annotations.pop(_FORMER_ANNOTATION, None)
         binding = unverified_secret_binding(data.get(service_account_files.TOKEN, b""))
         if binding != (key_id, secret.metadata.uid):
             data[service_account_files.TOKEN] = self._authority.token(key_id, account, secret).encode()

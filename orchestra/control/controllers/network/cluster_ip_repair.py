@@ -2,8 +2,7 @@
 
 An IPAddress object is the *record* that a cluster IP is allocated, and its parentRef names the Service that
 *holds* the address. Normally the write of a Service also writes its records. They become inconsistent when a
-user deletes an IPAddress. They also do during an upgrade from Orchestra 0.3.0, whose masters write and delete
-Services without updating the records.
+user deletes an IPAddress.
 """
 
 from orchestra.aio.workqueue import WorkQueue

@@ -48,13 +48,7 @@ class Lifetimes:
         if not entry.subject.namespace:
             return True
         creation = await self._creation(entry.subject.namespace)
-        if creation is None:
-            return False
-        if entry.revision:
-            return entry.revision >= creation.revision
-        # Entries written by Orchestra 0.5.0 have no revision, so compare times. creationTimestamp is rounded
-        # down to a second, so an entry from that same second could still be from the deleted namespace.
-        return entry.time >= creation.time + 1
+        return creation is not None and entry.revision >= creation.revision
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
         """Returns the packed samples of a time span, without those of an earlier namespace of this name."""

@@ -22,7 +22,7 @@ _DEFAULTS: Final = tuple(
     core.Toleration(key=key, operator="Exists", effect="NoExecute", tolerationSeconds=DEFAULT_SECONDS)
     for key in (NOT_READY_TAINT, UNREACHABLE_TAINT)
 )
-_DEFAULT_UNREACHABLE: Final = _DEFAULTS[1]
+DEFAULT_UNREACHABLE: Final = _DEFAULTS[1]
 
 
 def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
@@ -35,10 +35,10 @@ def add_defaults(pod: core.Pod, old: core.Pod | None) -> None:
         # A manifest from `kubectl get -o yaml` has the default tolerations, although no user wrote them. It
         # is recognized by the volume kube-api-access-…, which admission also added to the original pod.
         is_copy = token_volume.find_token_volume(pod.spec) is not None
-        is_explicit = _DEFAULT_UNREACHABLE in existing and not is_copy
+        is_explicit = DEFAULT_UNREACHABLE in existing and not is_copy
     else:
         is_explicit = EXPLICIT_TOLERATION in old.metadata.annotations or (
-            _DEFAULT_UNREACHABLE in existing and _DEFAULT_UNREACHABLE not in old.spec.tolerations[:]
+            DEFAULT_UNREACHABLE in existing and DEFAULT_UNREACHABLE not in old.spec.tolerations[:]
         )
     if is_explicit:
         pod.metadata.annotations[EXPLICIT_TOLERATION] = UNREACHABLE_TAINT
@@ -64,10 +64,6 @@ def add_missing(pod: core.Pod, old: core.Pod | None) -> None:
 def own_tolerations(pod: core.Pod) -> Sequence[core.Toleration]:
     """Returns the pod's tolerations, without the one for unreachable nodes if admission has added it."""
     spec = pod.spec
-    # Admission sets every pod's ServiceAccount and priority. A pod that lacks either was stored by the older
-    # Orchestra 0.4.0. That release added no default tolerations, so the pod's author wrote all of them.
-    if EXPLICIT_TOLERATION in pod.metadata.annotations or not (
-        spec.serviceAccountName and spec.HasField("priority")
-    ):
+    if EXPLICIT_TOLERATION in pod.metadata.annotations:
         return spec.tolerations
-    return [each for each in spec.tolerations if each != _DEFAULT_UNREACHABLE]
+    return [each for each in spec.tolerations if each != DEFAULT_UNREACHABLE]

@@ -13,10 +13,13 @@ from orchestra.store.kv.contract import CommandRefused, Compacted, LeaseNotFound
 from orchestra.store.kv.etcd.election import RESIGN_SECONDS, TTL_SECONDS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import EventType, KeyValue, Put, Range, Txn
+from orchestra.store.mvcc.store_format import STORE_FORMAT
 
 log = get_logger("store.etcd.presence")
 
 PREFIX: Final = b"/registry/masterleases/"
+# A second key under the same lease and address has the newest format of the store that the master reads.
+_FORMATS_PREFIX: Final = b"/orchestra/readable-formats/"
 
 
 class MasterPresence:
@@ -43,7 +46,8 @@ class MasterPresence:
                 else:
                     lease = await self._store.lease_grant(TTL_SECONDS)
                     own = Put(PREFIX + address.encode(), self._name.encode(), lease)
-                    await self._store.txn(Txn(success=[own]))
+                    readable = Put(_FORMATS_PREFIX + address.encode(), b"%d" % STORE_FORMAT, lease)
+                    await self._store.txn(Txn(success=[own, readable]))
                     self._lease = lease
             except LeaseNotFound:
                 self._lease = 0
@@ -93,6 +97,13 @@ class MasterPresence:
                 await self._store.lease_revoke(self._lease)
         except (StoreUnavailable, CommandRefused, TimeoutError) as error:
             log.info("could not remove this master's address: its lease will expire", why=error)
+
+    async def readable_formats(self) -> list[tuple[str, int]]:
+        """Returns each running master's name and newest readable format. Raises: StoreUnavailable."""
+        masters = await self._store.range(Range(PREFIX, prefix_end(PREFIX)))
+        formats = await self._store.range(Range(_FORMATS_PREFIX, prefix_end(_FORMATS_PREFIX)))
+        by_lease = {kv.lease: int(kv.value) for kv in formats.kvs}
+        return [(kv.value.decode(errors="replace"), by_lease.get(kv.lease, 0)) for kv in masters.kvs]
 
     async def addresses(self) -> list[str]:
         """Returns the API addresses of all running masters. Raises: StoreUnavailable."""

@@ -80,20 +80,18 @@ def _share_node_ports(
     return list(groups.values())
 
 
-def _owner(service: core.Service) -> bytes:
+def port_owner(service: core.Service) -> bytes:
     return f"{service.metadata.namespace}/{service.metadata.name}".encode()
 
 
 def release_node_ports(old: core.Service, new: core.Service | None = None) -> list[Op]:
     """Returns the operations that release the node ports that `old` has and `new` does not."""
-    ops: list[Op] = []
-    for port in sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys()):
-        delete = DeleteRange(port_key(port))
-        # Orchestra 0.3.0 created no key for a healthCheckNodePort. For a Service that was created by that
-        # release, the key may thus belong to another Service, so it is deleted only if it names `old`.
-        is_own = Compare(delete.key, CompareTarget.VALUE, CompareResult.EQUAL, _owner(old))
-        ops.append(Txn([is_own], [delete]) if port == old.spec.healthCheckNodePort else delete)
-    return ops
+    ports = sorted(_node_ports_of(old).keys() - _node_ports_of(new).keys())
+    # As with cluster IPs, a Service releases only what is reserved in its own name.
+    return [
+        Txn([Compare(key, CompareTarget.VALUE, CompareResult.EQUAL, port_owner(old))], [DeleteRange(key)])
+        for key in map(port_key, ports)
+    ]
 
 
 class NodePortAllocator:
@@ -122,7 +120,7 @@ class NodePortAllocator:
                 )
             reservations.append(
                 Reservation(
-                    port_key(number), _owner(new), partial(_already_allocated_error, new, path, number)
+                    port_key(number), port_owner(new), partial(_already_allocated_error, new, path, number)
                 )
             )
         lacking = [port for port in spec.ports if not port.nodePort and allocates_node_ports(spec)]
@@ -133,7 +131,7 @@ class NodePortAllocator:
         if groups or lacks_health_check_port:
             count = len(groups) + (1 if lacks_health_check_port else 0)
             free = await self._pick_free_ports(count, {*old_ports, *requested_ports})
-            reservations += [Reservation(port_key(number), _owner(new)) for number in free]
+            reservations += [Reservation(port_key(number), port_owner(new)) for number in free]
             if lacks_health_check_port:
                 spec.healthCheckNodePort = free.pop()
             for group, number in zip(groups, free, strict=True):

@@ -1,25 +1,19 @@
 """Applies committed Raft entries to the key-value state machine, and completes the writes that wait for them.
 
-The Raft loop passes one "slice" of entries at a time, and yields to the event loop between slices. The data
-of an entry is a header followed by an encoded command. The header has the id of the member that proposed the
-command, and the sequence number that this proposer gave it.
+The Raft loop passes one "slice" of entries at a time, and yields to the event loop between slices.
 """
 
 from collections.abc import Callable, Sequence
 
 from orchestra.store.kv.lessor import Lessor
 from orchestra.store.kv.local import LocalStore
-from orchestra.store.mvcc.commands import Command, Compact, LeaseRevoke, decode
+from orchestra.store.mvcc.commands import Compact, LeaseRevoke
 from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import KvStateMachine
-from orchestra.store.persistence.errors import WrongIdentity
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMetadata
-from orchestra.store.replication.requests.proposals import (
-    ENTRY_HEADER_BYTES,
-    ProposalQueue,
-    unpack_entry_header,
-)
+from orchestra.store.replication.requests.proposals import ProposalQueue
+from orchestra.store.replication.storage.entries import decode_command, unpack_entry_header
 
 # The most entries that the Raft loop passes to `apply_slice`. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128
@@ -108,13 +102,3 @@ class EntryApplier:
         # Its result is unknown, so this call fails it.
         self._proposals.on_snapshot_installed()
         self._store.replace(machine)
-
-
-def decode_command(entry: Entry) -> Command:
-    """Decodes the command in an entry. Raises: WrongIdentity if only a newer version knows it."""
-    try:
-        return decode(entry.data[ENTRY_HEADER_BYTES:])
-    except ValueError as error:
-        raise WrongIdentity(
-            f"entry {entry.index} of the log is {error}; start the version that wrote it"
-        ) from error

@@ -21,7 +21,8 @@ from orchestra.store.replication.health import (
     disk_hangs_condition,
     slow_disk_condition,
 )
-from orchestra.store.replication.requests.proposals import ProposalQueue, unpack_entry_header
+from orchestra.store.replication.requests.proposals import ProposalQueue
+from orchestra.store.replication.storage.entries import unpack_entry_header
 from orchestra.store.replication.storage.io_thread import IoThread
 from orchestra.store.replication.storage.journal import Journal
 

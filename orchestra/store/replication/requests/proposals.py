@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from struct import Struct
 
 from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import NoSpace, NotProposed, StoreUnavailable
@@ -24,6 +23,10 @@ from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.errors import NotLeader, TooManyPending
 from orchestra.store.raft.model import RaftRole
 from orchestra.store.replication.network.messages import PeerMessage, Propose, ProposeRefused
+from orchestra.store.replication.storage.entries import (
+    ENTRY_HEADER_BYTES,
+    pack_entry_header,
+)
 
 # The limits on the number and the total size of the proposals in one member's `ProposalQueue`.
 MAX_WAITING = 8192
@@ -36,12 +39,6 @@ BATCH_BYTES = 512 * 1024
 INCARNATION_BITS = 63
 
 _WAIT_UNTIL_EMPTY_POLL_SECONDS = 0.005
-
-# The header before the command in a log entry: the id of the proposing member, and the sequence number.
-_ENTRY_HEADER = Struct("<QQ")
-ENTRY_HEADER_BYTES = _ENTRY_HEADER.size
-pack_entry_header = _ENTRY_HEADER.pack
-unpack_entry_header = _ENTRY_HEADER.unpack_from
 
 # The leader appends up to this many batches at once, so that they share one disk sync.
 _BATCHES_PER_SYNC = 4

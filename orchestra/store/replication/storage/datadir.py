@@ -13,18 +13,20 @@ A snapshot file has a header, which is the `SnapshotMetadata`, and the machine's
 All functions block: call them on an I/O thread.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
 from google.protobuf.message import DecodeError
 
+from orchestra.base.errors import OrchestraError
 from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.keyindex import KeyIndex
 from orchestra.store.mvcc.machine import KvStateMachine
-from orchestra.store.mvcc.model import KeyValue
+from orchestra.store.mvcc.model import KeyValue, Put, Txn
 from orchestra.store.mvcc.snapshot import restore
+from orchestra.store.mvcc.store_format import FORMAT_KEY, checked_format, format_of
 from orchestra.store.persistence.disk import Disk, Lock, replace_file
 from orchestra.store.persistence.errors import (
     Damaged,
@@ -43,8 +45,9 @@ from orchestra.store.persistence.identity import (
 )
 from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
 from orchestra.store.raft.encoding import decode_snapshot_metadata, encode_snapshot_metadata
-from orchestra.store.raft.model import Entry, HardState, SnapshotMetadata
+from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
+from orchestra.store.replication.storage.entries import decode_command
 from orchestra.store.replication.storage.journal import (
     Journal,
     decode_snapshot_header,
@@ -120,6 +123,11 @@ class DataDirectory:
         metadata, machine = _restore_machine(path, identity, snapshots)
         journal = Journal(disk, path / WAL, identity, segment_bytes=segment_bytes)
         entries = journal.open(metadata)
+        try:
+            _check_logged_formats(path, entries)
+        except OrchestraError:
+            journal.close()
+            raise
         newest = max(snapshots.indices(), default=0)
         # If the newest snapshot was damaged, the machine was restored from an older one, or is empty. That
         # loses nothing only if the log has all entries up to the damaged snapshot's index.
@@ -202,7 +210,7 @@ class DataDirectory:
                     problem="it is of another index",
                     remedy="Have it sent again.",
                 )
-        except StorageError:
+        except OrchestraError:
             writer.abort()
             raise
         size = _commit_or_abort(writer)
@@ -221,6 +229,15 @@ class DataDirectory:
         """Closes the log and releases the lock."""
         self.journal.close()
         self._lock.release()
+
+
+def _check_logged_formats(path: Path, entries: Iterable[Entry]) -> None:
+    """Raises NewerFormat if an entry gives the store a format that this version cannot read."""
+    for entry in entries:
+        if entry.kind is EntryKind.NORMAL and FORMAT_KEY in entry.data:
+            command = decode_command(entry)
+            if isinstance(command, Txn):
+                checked_format((op for op in command.success if isinstance(op, Put)), f"the store in {path}")
 
 
 def _commit_or_abort(writer: SnapshotWriter) -> int:
@@ -321,7 +338,7 @@ def read_machine(
 ) -> tuple[SnapshotMetadata, KvStateMachine]:
     """Decodes the chunks of a snapshot file into its metadata and its machine.
 
-    Raises: Damaged, with `path` and the advice `remedy` in the message.
+    Raises: Damaged, with `path` and the advice `remedy` in the message; NewerFormat.
     """
     try:
         metadata = decode_snapshot_header(next(chunks, b""))
@@ -331,4 +348,5 @@ def read_machine(
     if machine.applied_index != metadata.index:
         problem = f"its header says entry {metadata.index}, and its content {machine.applied_index}"
         raise Damaged(path, offset=0, problem=problem, remedy=remedy)
+    format_of(machine, f"the store in {path}")
     return metadata, machine

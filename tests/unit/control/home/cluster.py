@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import yaml
 
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
-from orchestra.objects.exposure.policy import first_policy
+from orchestra.objects.exposure.policy import NEW_POLICY
 from orchestra.objects.kinds import NODE, POD, SERVICE_CIDR, kind_of
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.pods.placement import unscheduled_message
@@ -99,7 +99,7 @@ async def sites() -> AsyncIterator[Sites]:
     async with leading() as leader:
 
         def add_policy(ranges):
-            ranges.metadata.annotations.update(first_policy([]))
+            ranges.metadata.annotations.update(NEW_POLICY)
             return True
 
         await leader.objects.mutate(SERVICE_CIDR, "", "kubernetes", add_policy)

@@ -4,9 +4,10 @@ import random
 
 import pytest
 
+from orchestra.migrations.store.m007_exposure_policy import inherited_policy
 from orchestra.objects.exposure import defaults, notices
 from orchestra.objects.exposure.nodes import NodePlace, PublicAddress
-from orchestra.objects.exposure.policy import first_policy, policy_of
+from orchestra.objects.exposure.policy import policy_of
 from orchestra.objects.exposure.scopes import SCOPE_ANNOTATION
 from orchestra.objects.exposure.verdicts import EXPOSURE, Default, Exposure, ObjectExposure, Verdict, decide
 from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
@@ -116,7 +117,7 @@ def test_a_joining_node_never_widens_what_existed(seed):
     """An old node serves no more than before, and a new public one only what was public already."""
     chance = random.Random(seed)
     nodes = [chance.choice((PI, PI, PI, FORWARDED, VM, CLOUD))]
-    policy = policy_of(first_policy(nodes if chance.random() < 0.3 else (), youngest_seconds=1))
+    policy = policy_of(inherited_policy(nodes if chance.random() < 0.3 else (), youngest_seconds=1))
     # Each scope, with whether the cluster had a public node when it was recorded. The first is that of the
     # objects from before the policy.
     scopes = {"-": policy.default_scope in ("lone", "public")}
@@ -140,7 +141,7 @@ def test_a_joining_node_never_widens_what_existed(seed):
 
 
 def test_an_old_public_node_inherits_even_if_it_gets_another_site():
-    policy = policy_of(first_policy([VM._replace(sites=PI.sites)], youngest_seconds=100))
+    policy = policy_of(inherited_policy([VM._replace(sites=PI.sites)], youngest_seconds=100))
     assert policy.is_inherited_at(VM._replace(joined_seconds=100))
     assert not policy.is_inherited_at(VM._replace(joined_seconds=101))
 

@@ -4,6 +4,7 @@ from ipaddress import ip_network
 
 import pytest
 
+from orchestra.migrations.store.m007_exposure_policy import inherited_policy
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, public_address_of, site_names
 from orchestra.objects.exposure.scopes import ScopeRecord
@@ -84,8 +85,8 @@ def test_only_new_keys_get_todays_scope(before, old_keys, keys, after):
 
 def test_only_an_upgraded_cluster_inherits():
     assert policy.policy_of({}) is None
-    assert policy.policy_of(policy.first_policy([])) == NEW
-    assert policy.policy_of(policy.first_policy([PI, VM])) == UPGRADED
+    assert policy.policy_of(policy.NEW_POLICY) == NEW
+    assert policy.policy_of(inherited_policy([PI, VM])) == UPGRADED
 
 
 def test_lists_of_networks():

@@ -6,6 +6,7 @@ import pytest
 
 from orchestra.base.steps import finish
 from orchestra.control.controllers.network.plans import endpoint_slices, endpoints_mirroring
+from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.kinds import IP_ADDRESS, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import is_complete
@@ -23,6 +24,7 @@ async def store_as_0_3_0(world, name, **spec):
     made = service_with(name, **spec)
     made.metadata.uid = name
     set_defaults(made)
+    migrate_object(SERVICE, made, store_format=0)
     await world.store.txn(Txn(success=[Put(SERVICE.key("default", name).encode(), made.SerializeToString())]))
     return (await world.until(SERVICE, "default", name, is_complete)).spec.clusterIP
 

@@ -37,7 +37,7 @@ async def home(store, clock):
     objects = ObjectStore(store, clock=clock, bundled_definitions=bundled_definitions())
     await objects.ensure_namespaces()
     ranges = default_cidr()
-    ranges.metadata.annotations.update(policy.first_policy(()))
+    ranges.metadata.annotations.update(policy.NEW_POLICY)
     await objects.create(ranges)
     await objects.create(node("pi"))
     return objects

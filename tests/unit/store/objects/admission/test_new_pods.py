@@ -4,6 +4,7 @@ import pytest
 
 from orchestra.base.errors import Forbidden
 from orchestra.base.service_account_files import MOUNT_PATH
+from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import POD
@@ -121,6 +122,7 @@ async def test_a_pod_of_an_earlier_release_stays_as_it_is(objects: ObjectStore) 
         old.spec.ClearField(field)
     del old.spec.tolerations[1:], old.spec.containers[0].volumeMounts[:]
     old.metadata.ClearField("annotations")
+    migrate_object(POD, old, store_format=0)
     await objects.store.txn(Txn(success=[Put(POD.key("default", "a").encode(), encode_for_storage(old))]))
     labelled = await objects.patch(POD, "default", "a", "merge", b'{"metadata": {"labels": {"x": "y"}}}')
     assert labelled.spec == old.spec

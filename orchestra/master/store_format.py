@@ -1,0 +1,118 @@
+"""Brings the store to this version's format, and ends the master if the store gets a newer one.
+
+Every master does this, whether or not it leads. See "Formats and migrations" in the architecture page.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.base.errors import DeadlineExceeded, Unavailable
+from orchestra.base.log import get_logger
+from orchestra.objects.exposure.policy import stored_policy
+from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
+from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR
+from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges
+from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Range
+from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
+from orchestra.store.objects import ObjectStore
+from orchestra.store.objects.guarded_store import GuardedStore
+
+log = get_logger("master")
+
+SUBJECT: Final = "the cluster's store"
+# The pause between attempts while this master's writes are held back, and while they are not.
+_RETRY_SECONDS: Final = 0.1
+_POLL_SECONDS: Final = 2.0
+
+
+class StoreMigrator:
+    """Runs the pending migrations, and lifts the barrier of `objects` once this master may write.
+
+    Args:
+        masters_not_ready: returns the masters that are not known to read STORE_FORMAT. Raises: Unavailable.
+        choose_ranges: chooses address ranges, as for a new cluster.
+    """
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        masters_not_ready: Callable[[], Awaitable[Sequence[str]]],
+        choose_ranges: Callable[[], Awaitable[ClusterRanges]],
+    ) -> None:
+        self._objects = objects
+        self._barrier = objects.guarded_store.barrier
+        # The migrations' own writes must pass the barrier.
+        self._store = GuardedStore(objects.store)
+        self._masters_not_ready = masters_not_ready
+        self._choose_ranges = choose_ranges
+        self._awaited_masters: Sequence[str] = ()
+
+    async def run(self) -> None:
+        """Returns once the store has this version's format. Raises: OrchestraError."""
+        while True:
+            try:
+                if await self._attempt():
+                    break
+            except (Unavailable, DeadlineExceeded) as error:
+                # This includes that another master has finished a migration first.
+                log.debug("cannot migrate the store yet", why=error)
+            await asyncio.sleep(_RETRY_SECONDS if self._barrier.reason else _POLL_SECONDS)
+        self._barrier.lift()
+
+    async def _format(self, *, serializable: bool = False) -> int:
+        found = await self._store.range(Range(FORMAT_KEY, serializable=serializable))
+        return checked_format(found.kvs, SUBJECT)
+
+    async def _attempt(self) -> bool:
+        """Returns whether the store now has this version's format."""
+        # The usual start ends at the first read, which needs no other master.
+        if await self._format(serializable=True) == STORE_FORMAT or await self._format() == STORE_FORMAT:
+            return True
+        if await self._store.get(NAMESPACE.key("", NAMESPACE_DEFAULT).encode()) is None:
+            # A new cluster has nothing to migrate.
+            is_unset = Compare(FORMAT_KEY, CompareTarget.VERSION, CompareResult.EQUAL, 0)
+            await self._store.commit([is_unset], [put_format(STORE_FORMAT)])
+            return await self._format() == STORE_FORMAT
+        if masters := await self._masters_not_ready():
+            await self._wait_for(masters)
+            return False
+        await import_in_thread("orchestra.migrations.store.runner")
+        from orchestra.migrations.store.runner import migrate
+
+        await migrate(self._objects, self._choose_ranges)
+        return True
+
+    async def _wait_for(self, masters: Sequence[str]) -> None:
+        """Decides whether this master serves while the migrations wait for other masters."""
+        if masters == self._awaited_masters:
+            return
+        why = f"the store is migrated once these masters run this version: {', '.join(masters)}"
+        if not self._barrier.reason or await self._has_last_release_served():
+            self._barrier.lift()
+            log.info(why)
+        else:
+            self._barrier.reason = f"{why}. Start them, or remove those that are gone"
+            log.warning(f"nothing is written or scheduled yet: {self._barrier.reason}")
+        self._awaited_masters = masters
+
+    async def _has_last_release_served(self) -> bool:
+        """Whether a master of 0.7.0 has run on the store. It stores no format, but an exposure policy."""
+        kv = await self._store.get(SERVICE_CIDR.key("", KUBERNETES).encode())
+        return kv is not None and stored_policy(self._objects.decoder.decode(SERVICE_CIDR, kv)) is not None
+
+
+async def refuse_newer_format(store: Store) -> None:
+    """Waits until the store has a format that this version cannot read, and raises NewerFormat."""
+    while True:
+        try:
+            found = await store.range(Range(FORMAT_KEY, serializable=True))
+            checked_format(found.kvs, SUBJECT)
+            with store.watch(FORMAT_KEY, start_revision=found.revision + 1) as watch:
+                while not (await anext(watch)).events:
+                    pass
+        except (Compacted, StoreUnavailable, StopAsyncIteration) as error:
+            log.debug("cannot follow the store's format", why=error)
+            await asyncio.sleep(_POLL_SECONDS)

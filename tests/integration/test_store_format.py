@@ -1,0 +1,37 @@
+"""The store's format on an external etcd."""
+
+import pytest
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.base.errors import NewerFormat
+from orchestra.cli.daemons.master_flags import FLAGS, settings_of
+from orchestra.cli.flags import parse
+from orchestra.master.etcd_backend import open_etcd
+from orchestra.migrations.store.runner import migrate
+from orchestra.store.kv.etcd.presence import PREFIX, MasterPresence
+from orchestra.store.mvcc.model import Put, Range, Txn
+from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
+from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, objects_of
+from tests.waiting import until
+
+
+async def test_etcd_is_migrated_once_all_masters_are_new_and_refused_when_newer(etcd, tmp_path):
+    parsed = parse(FLAGS, ["--data-dir", str(tmp_path), "--store", f"etcd://{etcd.address}", "--insecure"])
+    settings = settings_of(parsed.options, parsed.given_flags)
+    backend = await open_etcd(settings)
+    store = backend.store
+    try:
+        await add_old_forms(store)
+        # What a master of the last release announces.
+        await store.txn(Txn(success=[Put(PREFIX + b"10.0.0.2:7070", b"m2", await store.lease_grant(3600))]))
+        assert await backend.masters_not_ready() == ["m2"]
+        async with Supervisor("m2") as supervisor:
+            supervisor.start("presence", lambda: MasterPresence(store, "m2").keep("10.0.0.2:7070"))
+            await until(backend.masters_not_ready, lambda names: not names)
+        await migrate(objects_of(store), choose_ranges)
+        assert checked_format((await store.range(Range(FORMAT_KEY))).kvs, "etcd") == STORE_FORMAT
+        await store.txn(Txn(success=[put_format(STORE_FORMAT + 1)]))
+    finally:
+        await backend.close()
+    with pytest.raises(NewerFormat, match="the store in etcd"):
+        await open_etcd(settings)

@@ -1,0 +1,100 @@
+"""When a master migrates its store, when it writes to an old one, and that it refuses a newer one."""
+
+import asyncio
+import contextlib
+
+import pytest
+
+from orchestra.base.errors import NewerFormat, OrchestraError, Unavailable
+from orchestra.master.store_format import StoreMigrator, refuse_newer_format
+from orchestra.objects.exposure.policy import NEW_POLICY
+from orchestra.store.kv.memory import MemoryStore
+from orchestra.store.mvcc.model import Put, Txn
+from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, format_of, put_format
+from orchestra.store.objects.guarded_store import WriteBarrier
+from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, contents, objects_of, put
+from tests.unit.store import samples
+
+
+@contextlib.asynccontextmanager
+async def master(store, others):
+    """Yields a master's objects, after a minute in which the masters `others` were not ready."""
+
+    async def masters_not_ready():
+        return list(others)
+
+    objects = objects_of(store)
+    objects.guarded_store.barrier = WriteBarrier("starting")
+    task = asyncio.create_task(StoreMigrator(objects, masters_not_ready, choose_ranges).run())
+    await asyncio.sleep(60)
+    yield objects
+    others.clear()
+    await task
+    assert format_of(store.machine, "") == STORE_FORMAT
+    await objects.create(samples.namespace("after"))
+
+
+async def old_store():
+    store = MemoryStore()
+    await objects_of(store).ensure_namespaces()
+    await add_old_forms(store)
+    return store
+
+
+async def test_a_new_cluster_waits_for_no_other_master():
+    store = MemoryStore()
+    async with master(store, ["m3"]) as objects:
+        assert format_of(store.machine, "") == STORE_FORMAT
+        await objects.ensure_namespaces()
+
+
+async def test_the_usual_start_writes_nothing():
+    store = await old_store()
+    await store.txn(Txn(success=[put_format(STORE_FORMAT)]))
+    revision = store.revision
+    async with master(store, ["m3"]) as objects:
+        assert (store.revision, objects.guarded_store.barrier.reason) == (revision, "")
+
+
+async def test_an_older_store_is_not_written_until_all_masters_are_new():
+    store = await old_store()
+    before = await contents(store)
+    async with master(store, ["m2", "m3"]) as objects:
+        for writer in (objects, objects.guarded(guards=())):
+            with pytest.raises(Unavailable, match="once these masters run this version: m2, m3") as refused:
+                await writer.create(samples.pod("new"))
+            assert refused.value.not_done
+        assert await contents(store) == before
+
+
+async def test_a_store_of_the_last_release_is_served_but_not_migrated_beside_it():
+    store = await old_store()
+    cidr = samples.default_cidr()
+    cidr.metadata.annotations.update(NEW_POLICY)
+    await put(store, cidr)
+    before = await contents(store)
+    async with master(store, ["m3"]) as objects:
+        assert await contents(store) == before
+        await objects.create(samples.pod("new"))
+
+
+@pytest.mark.parametrize(
+    ("value", "error", "message"),
+    [
+        (
+            b"%d" % (STORE_FORMAT + 1),
+            NewerFormat,
+            f"has format {STORE_FORMAT + 1}.*use the version that wrote it",
+        ),
+        (b"next", OrchestraError, "unknown format"),
+    ],
+)
+async def test_a_running_master_ends_when_the_format_becomes_unreadable(value, error, message):
+    store = MemoryStore()
+    task = asyncio.create_task(refuse_newer_format(store))
+    for each in (put_format(STORE_FORMAT), Put(FORMAT_KEY, value)):
+        await asyncio.sleep(60)
+        assert not task.done()
+        await store.txn(Txn(success=[each]))
+    with pytest.raises(error, match=message):
+        await task
