@@ -85,16 +85,16 @@ def dependencies() -> list[str]:
         "acme>=5,<6; sys_platform == 'linux'",
         # Masters count Let's Encrypt's limits by it. It is pure Python under MPL 2.0, and contains the list.
         "publicsuffixlist>=1.1.2; sys_platform == 'linux'",
-        # Masters answer DNS-01 challenges with these three, which are pure Python under MIT and ISC licences.
+        # Masters answer DNS-01 challenges with these two, which are pure Python under the MIT licence.
         # The libraries that dns-lexicon adds are pure Python too, under MIT, BSD and Apache licences.
         "dns-lexicon>=3.25,<4; sys_platform == 'linux'",
-        "dnspython>=2.7,<3; sys_platform == 'linux'",
         "aws-request-signer>=1.2,<2; sys_platform == 'linux'",
         # dns-lexicon uses it. This release has the environment variable that keeps it offline.
         "tldextract>=5.4,<6; sys_platform == 'linux'",
         # Masters send notifications with it. It and its libraries are pure Python under BSD and ISC licences.
         "apprise>=2.5,<3; sys_platform == 'linux'",
-        "dnslib>=0.9.26,<0.10",
+        # For cluster DNS and DNS-01 challenges. This release limits the chains of compression pointers.
+        "dnspython>=2.9.2,<3; sys_platform == 'linux'",
         "h11>=0.16,<1",
         "aiohttp>=3.12,<4",
         "aiohttp-socks>=0.12,<1",

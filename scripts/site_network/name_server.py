@@ -1,10 +1,15 @@
 """A DNS server on the internet of a `SiteNetwork`, whose records a test changes."""
 
 import contextlib
-from collections.abc import Iterator, Mapping, Sequence
+import socketserver
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from dnslib import AAAA, QTYPE, RCODE, RR, A, DNSRecord
-from dnslib.server import BaseResolver, DNSHandler, DNSLogger, DNSServer
+import dns.message
+import dns.query
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
 
 from scripts.harness.network import CENTRE, run_with_input
 from scripts.site_network.network import SiteNetwork
@@ -12,33 +17,48 @@ from scripts.site_network.network import SiteNetwork
 ADDRESS = "198.51.100.1"
 
 
-class _Records(BaseResolver):
-    def __init__(self, records: Mapping[str, Sequence[str]]) -> None:
-        self._records = records
+@contextlib.contextmanager
+def dns_server(
+    address: str, port: int, fill_in: Callable[[dns.message.Message], None], *, tcp: bool = False
+) -> Iterator[int]:
+    """Serves DNS in threads, and yields the port. `fill_in` completes a reply that has only the question."""
 
-    def resolve(self, request: DNSRecord, handler: DNSHandler) -> DNSRecord:
-        reply = request.reply()
-        question = request.q
-        addresses = self._records.get(str(question.qname).removesuffix("."))
-        if addresses is None:
-            reply.header.rcode = RCODE.SERVFAIL
-        for address in addresses or ():
-            kind, data = (QTYPE.AAAA, AAAA) if ":" in address else (QTYPE.A, A)
-            if question.qtype == kind:
-                reply.add_answer(RR(question.qname, kind, rdata=data(address)))
+    def reply_to(query: dns.message.Message) -> dns.message.Message:
+        reply = dns.message.make_response(query, recursion_available=True)
+        fill_in(reply)
         return reply
 
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            if tcp:
+                dns.query.send_tcp(self.request, reply_to(dns.query.receive_tcp(self.request)[0]))
+            else:
+                data, sock = self.request
+                sock.sendto(reply_to(dns.message.from_wire(data)).to_wire(), self.client_address)
 
-@contextlib.contextmanager
-def name_server(address: str, records: Mapping[str, Sequence[str]]) -> Iterator[None]:
+    server_class = socketserver.ThreadingTCPServer if tcp else socketserver.ThreadingUDPServer
+    with server_class((address, port), Handler) as server:
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield server.server_address[1]
+        finally:
+            server.shutdown()
+
+
+def name_server(address: str, records: Mapping[str, Sequence[str]]) -> contextlib.AbstractContextManager[int]:
     """Answers at an address of this thread's network with what `records` has, or else with SERVFAIL."""
-    server = DNSServer(_Records(records), address, logger=DNSLogger(logf=lambda line: None))
-    server.start_thread()
-    try:
-        yield
-    finally:
-        server.stop()
-        server.server.server_close()
+
+    def fill_in(reply: dns.message.Message) -> None:
+        (question,) = reply.question
+        addresses = records.get(question.name.to_text(omit_final_dot=True))
+        if addresses is None:
+            reply.set_rcode(dns.rcode.SERVFAIL)
+        for each in addresses or ():
+            if question.rdtype == (dns.rdatatype.AAAA if ":" in each else dns.rdatatype.A):
+                reply.answer.append(dns.rrset.from_text(question.name, 0, "IN", question.rdtype, each))
+
+    return dns_server(address, 53, fill_in)
 
 
 @contextlib.contextmanager

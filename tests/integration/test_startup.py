@@ -36,7 +36,6 @@ _UNUSED_LIBRARIES = {
     "aiohttp",
     "apprise",
     "dns",
-    "dnslib",
     "grpc",
     "h11",
     "joserfc",

@@ -6,7 +6,8 @@ import tempfile
 from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
-from dnslib import QTYPE, DNSRecord
+import dns.message
+import dns.query
 
 from tests.waiting import until
 
@@ -39,8 +40,8 @@ zone:
 
 
 def records(port: int, name: str, type: str = "TXT", address: str = "127.0.0.1") -> list[str]:
-    answer = DNSRecord.parse(DNSRecord.question(name, type).send(address, port, tcp=True, timeout=60))
-    return sorted(str(each.rdata).strip('"') for each in answer.rr if QTYPE[each.rtype] == type)
+    answer = dns.query.tcp(dns.message.make_query(name, type), address, timeout=60, port=port).answer
+    return sorted(str(each).strip('"') for rrset in answer if rrset.rdtype.name == type for each in rrset)
 
 
 @contextlib.asynccontextmanager

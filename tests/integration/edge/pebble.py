@@ -9,11 +9,14 @@ import urllib.request
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from dnslib import QTYPE, RR, A, DNSRecord
-from dnslib.server import DNSLogger, DNSServer
+import dns.message
+import dns.query
+import dns.rrset
+from dns.rdatatype import CNAME, TXT, A
 
 from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
+from scripts.site_network.name_server import dns_server
 from tests.integration.installed_tools import program
 from tests.waiting import until
 
@@ -43,18 +46,17 @@ class Pebble:
             "--acme-email=ada@example.org",
         ]
 
-    def resolve(self, request, handler):
-        reply = request.reply()
-        if request.q.qtype == QTYPE.A and not str(request.q.qname).startswith("lost"):
-            reply.add_answer(RR(request.q.qname, rdata=A(self.address)))
-        name = request.q.qname
-        while request.q.qtype == QTYPE.TXT and name:
-            answer = DNSRecord.question(name, "TXT").send("127.0.0.1", self.name_server_port, timeout=60)
-            records = DNSRecord.parse(answer).rr
-            reply.add_answer(*records)
+    def resolve(self, reply: dns.message.Message) -> None:
+        (question,) = reply.question
+        name = question.name
+        if question.rdtype == A and not str(name).startswith("lost"):
+            reply.answer.append(dns.rrset.from_text(name, 0, "IN", A, self.address))
+        while question.rdtype == TXT and name:
+            query = dns.message.make_query(name, TXT)
+            records = dns.query.udp(query, "127.0.0.1", timeout=60, port=self.name_server_port).answer
+            reply.answer += records
             # Like any resolver, it follows a CNAME record into another zone.
-            name = records[-1].rdata.label if records and records[-1].rtype == QTYPE.CNAME else None
-        return reply
+            name = records[-1][0].target if records and records[-1].rdtype == CNAME else None
 
     def said(self, text: str) -> int:
         """How often its log has a text."""
@@ -106,22 +108,21 @@ async def running(
         "config": json.dumps({"pebble": config}).encode(),
     }.items():
         (folder / name).write_bytes(content)
-    dns = DNSServer(pebble, "127.0.0.1", 0, tcp=True, logger=DNSLogger(logf=lambda line: None))
-    dns.start_thread()
-    words = [path, "-strict", "-config=config", f"-dnsserver=127.0.0.1:{dns.server.server_address[1]}"]
+    words = [path, "-strict", "-config=config"]
     variables = {
         "PEBBLE_VA_NOSLEEP": "1",
         "PEBBLE_WFE_NONCEREJECT": "20",
         "PEBBLE_AUTHZREUSE": str(reuse_percent),
     }
     with (
+        dns_server("127.0.0.1", 0, pebble.resolve, tcp=True) as dns_port,
         (folder / "log").open("w") as log,
-        subprocess.Popen(words, cwd=folder, env=variables, stdout=log, stderr=log) as process,  # noqa: ASYNC220
+        subprocess.Popen(  # noqa: ASYNC220
+            [*words, f"-dnsserver=127.0.0.1:{dns_port}"], cwd=folder, env=variables, stdout=log, stderr=log
+        ) as process,
     ):
         try:
             await until(lambda: pebble.manage("/roots/0"), retry_on=(OSError,))
             yield pebble
         finally:
             process.kill()
-            dns.stop()
-            dns.server.server_close()

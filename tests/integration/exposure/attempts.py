@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
-from dnslib import DNSRecord
+import dns.message
 
 from scripts.harness.network import Network
 from tests.waiting import until_blocking
@@ -26,7 +26,7 @@ _RESEND_SECONDS: Final = 0.5
 _WATCH_PAUSE_SECONDS: Final = 0.1
 _WATCH_SECONDS: Final = 2.0
 # The test's applications answer any datagram, and a DNS server answers this one.
-_DATAGRAM: Final = bytes(DNSRecord.question("kubernetes.default.svc.cluster.local").pack())
+_DATAGRAM: Final = dns.message.make_query("kubernetes.default.svc.cluster.local", "A").to_wire()
 
 
 class Attempt(NamedTuple):

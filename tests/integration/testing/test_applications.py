@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from dnslib import RCODE, DNSRecord
+from dns.message import from_wire, make_query, make_response
 
 from orchestra.testing import AsyncCluster, Cluster, ClusterError
 from orchestra_agent.network.kernel import netns
@@ -189,11 +189,11 @@ def reach_outside(internet):
         cluster = stack.enter_context(Cluster(nodes=0, internet=internet))
         client = stack.enter_context(cluster.machine("m1").open_socket(socket.SOCK_DGRAM))
         client.settimeout(DEADLINE_SECONDS)
-        client.sendto(DNSRecord.question("example.test").pack(), (cluster.host_address, 53))
+        client.sendto(make_query("example.test", "A").to_wire(), (cluster.host_address, 53))
         if internet:
             query, gateway = dns.recvfrom(512)
-            dns.sendto(DNSRecord.parse(query).reply().pack(), gateway)
-        code = RCODE[DNSRecord.parse(client.recv(512)).header.rcode]
+            dns.sendto(make_response(from_wire(query)).to_wire(), gateway)
+        code = from_wire(client.recv(512)).rcode().name
         with cluster.machine("m1").network():
             try:
                 return text_at(f"http://192.0.2.1:{server.server_address[1]}"), code

@@ -13,9 +13,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import dns.message
+import dns.query
 import pytest
 import yaml
-from dnslib import DNSRecord
 
 from orchestra.base.addresses import host_port
 from orchestra.cli.invocation import Invocation
@@ -160,11 +161,10 @@ class Laptop:
             return 0
 
     def resolve(self, name: str, record_type: str = "A", *, tcp: bool = False) -> list[str]:
+        ask = dns.query.tcp if tcp else dns.query.udp
         with self._network.entered(self._machine):
-            reply = DNSRecord.question(name, record_type).send(
-                self.dns_server, tcp=tcp, timeout=DEADLINE_SECONDS, ipv6=":" in self.dns_server
-            )
-        return [str(record.rdata) for record in DNSRecord.parse(reply).rr]
+            reply = ask(dns.message.make_query(name, record_type), self.dns_server, timeout=DEADLINE_SECONDS)
+        return [str(record) for rrset in reply.answer for record in rrset]
 
 
 def _unverified() -> ssl.SSLContext:

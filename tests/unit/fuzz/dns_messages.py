@@ -49,8 +49,8 @@ def dns_replies(data):
     messages.encode_reply(query, cache.stale_or_servfail(query.question, 5000), 512)
     passed = messages.encode_reply(query, cache.get(query.question, 0) or answer, messages.TCP_BYTES)
     records = messages.decode(passed).answer.records
-    assert [(each.rname, each.rtype, each.rdata) for each in records] == [
-        (each.rname, each.rtype, each.rdata) for each in reply.answer.records
+    assert [(each.name, each.data) for each in records] == [
+        (each.name, each.data) for each in reply.answer.records
     ]
     if data in REPLIES:
         assert _records(passed) == _records(data)

@@ -1,6 +1,6 @@
 """The fuzz target for the ConfigMaps that configure cluster DNS."""
 
-from dnslib import QTYPE
+from dns.rdatatype import RdataType
 
 from orchestra.objects.network.custom_dns import SettingsFile
 from orchestra_agent.network.dns.custom_names import CustomNames
@@ -20,7 +20,7 @@ def dns_settings(data):
     text = data.decode(errors="replace")
     names = CustomNames([SettingsFile(*key, text) for key in _KEYS], lambda server: False)
     for original in ((), (b"a", b"lan"), (b"\xff.", b"lan")):
-        question = DnsQuestion(names.rewritten(original), QTYPE.A)
+        question = DnsQuestion(names.rewritten(original), RdataType.A)
         assert is_valid_name(question.name)
         names.answer(question, original, max_records=10)
         names.routed(question, original)

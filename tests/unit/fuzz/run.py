@@ -14,7 +14,7 @@ import atheris
 # and load all of Orchestra without instrumentation.
 import orchestra  # noqa: F401
 
-with atheris.instrument_imports(include=["orchestra", "orchestra_agent", "joserfc", "dnslib"]):
+with atheris.instrument_imports(include=["orchestra", "orchestra_agent", "joserfc", "dns"]):
     from tests.unit.aio.http2.fuzz.targets import TARGETS
     from tests.unit.fuzz import decoders
     from tests.unit.fuzz.ingress_proxy import targets as ingress_proxy

@@ -10,9 +10,11 @@ from collections import OrderedDict
 from dataclasses import dataclass
 from typing import Final
 
-from dnslib import QTYPE, RCODE
+from dns.rcode import Rcode
+from dns.rdatatype import RdataType
+from dns.rdtypes.ANY.SOA import SOA
 
-from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, decode
+from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Record, decode
 
 CACHE_BYTES_MAX: Final = 768 << 10
 TTL_MAX_S = 3600
@@ -56,10 +58,8 @@ class AnswerCache:
         self._entries.move_to_end(question)
         if now >= entry.expires_at:
             return self.stale_or_servfail(question, now) if now < entry.retry_at else None
-        answer = _normalized(decode(entry.reply).answer)
-        for record in (*answer.records, *answer.authority, *answer.additional):
-            record.ttl = max(int(record.ttl - (now - entry.received_at)), 0)
-        return answer
+        age = now - entry.received_at
+        return _normalized(decode(entry.reply).answer).with_ttls(lambda record: max(int(record.ttl - age), 0))
 
     def has_usable(self, question: DnsQuestion, now: float) -> bool:
         """Returns whether a reply is cached that is still valid, or expired less than STALE_MAX_S ago."""
@@ -70,10 +70,7 @@ class AnswerCache:
         """Returns the answer for when no resolver answers: the stale answer, or else SERVFAIL."""
         if not self.has_usable(question, now):
             return SERVFAIL
-        answer = _normalized(decode(self._entries[question].reply).answer)
-        for record in (*answer.records, *answer.authority, *answer.additional):
-            record.ttl = STALE_TTL_S
-        return answer
+        return _normalized(decode(self._entries[question].reply).answer).with_ttls(lambda _: STALE_TTL_S)
 
     def put(self, question: DnsQuestion, reply: bytes, answer: DnsAnswer, now: float) -> DnsAnswer:
         """Caches a reply with NOERROR or NXDOMAIN, and returns the answer to give to clients.
@@ -83,9 +80,9 @@ class AnswerCache:
         answer = _normalized(answer)
         self._remove(question)
         ttl = min((record.ttl for record in (*answer.records, *answer.authority)), default=0)
-        is_positive = answer.code == RCODE.NOERROR and answer.records
+        is_positive = answer.code == Rcode.NOERROR and answer.records
         # A negative answer may be cached only if it has an SOA record, which gives its TTL.
-        if ttl and (is_positive or any(record.rtype == QTYPE.SOA for record in answer.authority)):
+        if ttl and (is_positive or any(record.type == RdataType.SOA for record in answer.authority)):
             self._add(question, _Entry(reply, now, now + ttl))
         return answer
 
@@ -120,11 +117,11 @@ def _entry_bytes(question: DnsQuestion, entry: _Entry) -> int:
 
 def _normalized(answer: DnsAnswer) -> DnsAnswer:
     """Caps the TTLs, and removes the authority's NS records, which might make a reply too long for UDP."""
-    authority = [record for record in answer.authority if record.rtype != QTYPE.NS]
-    for record in (*answer.records, *authority, *answer.additional):
-        record.ttl = min(record.ttl, TTL_MAX_S)
-    for record in authority:
-        if record.rtype == QTYPE.SOA:
-            # The last of an SOA's times is MINIMUM, the TTL of negative answers.
-            record.ttl = min(record.ttl, record.rdata.times[-1], NEGATIVE_TTL_MAX_S)
-    return answer._replace(authority=authority)
+    authority = [_with_negative_ttl(record) for record in answer.authority if record.type != RdataType.NS]
+    return answer._replace(authority=authority).with_ttls(lambda record: min(record.ttl, TTL_MAX_S))
+
+
+def _with_negative_ttl(record: Record) -> Record:
+    if not isinstance(record.data, SOA):
+        return record
+    return record._replace(ttl=min(record.ttl, record.data.minimum, NEGATIVE_TTL_MAX_S))

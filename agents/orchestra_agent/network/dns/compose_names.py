@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from dnslib import QTYPE, RCODE
+from dns.rcode import Rcode
+from dns.rdatatype import RdataType
 
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import core
@@ -35,7 +36,7 @@ class ComposeNames(NamedTuple):
         """Returns the answer, or the name to look up as for any other client."""
         name = question.name
         address = parse_reverse_name(name)
-        if question.type == QTYPE.PTR and address:
+        if question.type == RdataType.PTR and address:
             target = parse_name(self.directory.name_at(self.client, str(ip_address(address))))
             return answer_with_pointer(name, target) if target and is_valid_name(target) else name
         own_domain = zone.domain_of(self.client.summary.namespace)
@@ -44,8 +45,8 @@ class ComposeNames(NamedTuple):
         if not short_name or zone.is_cluster_name(short_name):
             return name
         # An alias such as example.org must not hide the real name's other records, as for an ACME client.
-        is_for_address = question.type in (QTYPE.A, QTYPE.AAAA, QTYPE.ANY)
-        if is_for_address or (len(short_name) == 1 and question.type != QTYPE.SRV):
+        is_for_address = question.type in (RdataType.A, RdataType.AAAA, RdataType.ANY)
+        if is_for_address or (len(short_name) == 1 and question.type != RdataType.SRV):
             members = self.directory.find(self.client, b".".join(short_name).decode("latin-1"))
             if members:
                 addresses = pack_addresses({each for member in members for each in member.pod.addresses})
@@ -58,7 +59,7 @@ class ComposeNames(NamedTuple):
             if services and (sees_all or not all(map(_has_scoped_names, services))):
                 return full_name if is_valid_name(full_name) else name
             is_hidden |= full_name == name and bool(services)
-        return DnsAnswer(RCODE.NXDOMAIN, authoritative=True) if is_hidden else name
+        return DnsAnswer(Rcode.NXDOMAIN, authoritative=True) if is_hidden else name
 
     def _searches(self, name: Name) -> Iterator[tuple[str, Name]]:
         """Yields the namespaces in which Kubernetes would look for a name, each with the name within it."""

@@ -10,7 +10,8 @@ from functools import cache
 from ipaddress import ip_address
 from typing import Final
 
-from dnslib import QTYPE, RCODE
+from dns.rcode import Rcode
+from dns.rdatatype import RdataType
 
 from orchestra.objects.network.custom_dns import SettingsFile
 from orchestra.objects.network.custom_dns.reading import DnsSettings
@@ -26,9 +27,7 @@ from orchestra_agent.network.dns.messages import (
 from orchestra_agent.network.dns.zone import alias_record, answer_outside_zone, answer_with_pointer
 
 _GROUP: Final = re.compile(r"\{(\w+)\}")
-_NO_DATA: Final = DnsAnswer(RCODE.NOERROR, authoritative=True)
-# dnslib does not know these types in all its versions.
-_NEWER_TYPES: Final = {"SVCB": 64, "HTTPS": 65}
+_NO_DATA: Final = DnsAnswer(Rcode.NOERROR, authoritative=True)
 
 
 class CustomNames:
@@ -73,8 +72,8 @@ class CustomNames:
                 # An upstream's NXDOMAIN for AAAA would make musl discard the template's A record too.
                 return _NO_DATA
             if any(is_in(text, zone) for zone in rules.closed_zones):
-                return _NO_DATA._replace(code=RCODE.NXDOMAIN)
-        if question.type == QTYPE.PTR and text in self._pointers:
+                return _NO_DATA._replace(code=Rcode.NXDOMAIN)
+        if question.type == RdataType.PTR and text in self._pointers:
             return answer_with_pointer(question.name, parse_name(self._pointers[text]))
         return None
 
@@ -148,15 +147,15 @@ def _expand(text: str, groups: dict[str, str]) -> str:
 
 
 def _has_type(template: Template, type_: int) -> bool:
-    own = _NEWER_TYPES.get(template.query_type) or QTYPE.reverse[template.query_type]
-    return own == type_ or QTYPE.ANY in (own, type_)
+    own = RdataType[template.query_type]
+    return own == type_ or RdataType.ANY in (own, type_)
 
 
 def _answer_of(
     template: Template, groups: dict[str, str], question: DnsQuestion, max_records: int
 ) -> DnsAnswer:
     if template.code != "NOERROR" or not template.records:
-        return _NO_DATA._replace(code=RCODE.reverse[template.code])
+        return _NO_DATA._replace(code=Rcode[template.code])
     addresses = set()
     for record_type, data in template.records:
         expanded = _expand(data, groups)

@@ -11,7 +11,10 @@ import os
 import socket
 from typing import Any, Final, NamedTuple
 
-from dnslib import CLASS, RCODE
+import dns.rcode
+from dns.flags import QR, TC
+from dns.rcode import Rcode
+from dns.rdataclass import RdataClass
 
 from orchestra_agent.network.dns import messages
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, MalformedMessage
@@ -22,7 +25,7 @@ _DATAGRAM_BYTES: Final = 4096
 # The exchange fails after this many datagrams that are not the reply to the query.
 _UNRELATED_DATAGRAMS_MAX: Final = 16
 # A reply with one of these codes is accepted even if it does not repeat the question.
-_ERROR_CODES: Final = (RCODE.FORMERR, RCODE.SERVFAIL, RCODE.NOTIMP, RCODE.REFUSED)
+_ERROR_CODES: Final = (Rcode.FORMERR, Rcode.SERVFAIL, Rcode.NOTIMP, Rcode.REFUSED)
 
 
 class Resolver(NamedTuple):
@@ -52,7 +55,7 @@ async def ask(resolver: Resolver, question: DnsQuestion) -> ResolverReply:
         query = messages.encode_query(question, int.from_bytes(os.urandom(2)), edns=edns)
         reply = await transport(resolver, question, query)
         # A resolver that does not support EDNS replies with one of these codes. Ask it again without EDNS.
-        if reply.answer.code not in (RCODE.FORMERR, RCODE.NOTIMP):
+        if reply.answer.code not in (Rcode.FORMERR, Rcode.NOTIMP):
             break
     return await _over_tcp(resolver, question, query) if reply.truncated else reply
 
@@ -92,18 +95,14 @@ def decode_reply_to(question: DnsQuestion, query: bytes, data: bytes) -> Resolve
     if len(data) < messages.HEADER_BYTES or data[:2] != query[:2]:
         return None
     header = messages.decode_header(data)
-    is_response = header.qr
     # The opcode of a standard query, and of its reply, is 0.
-    if not is_response or header.opcode:
+    if not header.flags & QR or header.opcode:
         return None
-    # `header.q` is the number of questions.
-    if not header.q and header.rcode in _ERROR_CODES:
-        return ResolverReply(data, DnsAnswer(header.rcode))
+    code = dns.rcode.from_flags(header.flags, 0)
+    if not header.questions and code in _ERROR_CODES:
+        return ResolverReply(data, DnsAnswer(code))
     message = messages.decode(data)
-    if (message.question.name, message.question.type, message.raw_question.qclass) != (
-        question.name,
-        question.type,
-        CLASS.IN,
-    ):
+    asked = (message.question.name, message.question.type, message.class_)
+    if asked != (question.name, question.type, RdataClass.IN):
         return None
-    return ResolverReply(data, message.answer, truncated=bool(header.tc))
+    return ResolverReply(data, message.answer, truncated=bool(header.flags & TC))

@@ -11,7 +11,7 @@ import asyncio
 from pathlib import Path
 from typing import Final
 
-from dnslib import QTYPE
+from dns.rdatatype import RdataType
 
 from orchestra.base.log import get_logger
 from orchestra.objects.network.custom_dns.rules import Server
@@ -25,7 +25,7 @@ log = get_logger("agent.dns")
 
 # A working resolver answers a query for the root zone's name servers at once. So this probe distinguishes
 # silent resolvers from a name that is slow to resolve.
-_PROBE: Final = DnsQuestion((), QTYPE.NS)
+_PROBE: Final = DnsQuestion((), RdataType.NS)
 
 
 class DnsForwarder:

@@ -1,20 +1,32 @@
 """Decodes and encodes the messages that the cluster DNS server exchanges with clients and upstream resolvers.
 
-dnslib does most of the work, because it needs far less memory than dnspython. This module adds the checks and
-limits that dnslib lacks, and truncation.
-
-dnslib abbreviates the header's fields. `q`, `a`, `auth` and `ar` count the entries of the question, answer,
-authority and additional sections; `qr`, `aa`, `tc`, `rd`, `ra` and `cd` are the RFCs' flags. Its class `RR`
-is a resource record, and `RD` is a record's data as unparsed bytes.
+It uses dnspython's parser and renderer instead of its `Message`, which is slower, and refuses a whole
+reply for one record that a forwarder has no need to understand.
 
 Source: RFC 1035; RFC 6891 for EDNS; RFC 3597 for records of unknown types.
 """
 
-from collections.abc import Sequence
-from typing import Final, NamedTuple
+import struct
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from io import BytesIO
+from typing import Any, Final, NamedTuple
 
-import dnslib
-from dnslib import CLASS, QTYPE, RCODE, RD, RR, DNSBuffer, DNSHeader, DNSLabel
+import dns.exception
+import dns.name
+import dns.opcode
+import dns.rcode
+import dns.wire
+from dns.flags import AA, CD, DO, QR, RA, RD, TC
+from dns.rcode import Rcode
+from dns.rdata import GenericRdata, Rdata
+from dns.rdatatype import RdataType
+from dns.rdtypes.ANY.CNAME import CNAME
+from dns.rdtypes.ANY.MX import MX
+from dns.rdtypes.ANY.RP import RP
+from dns.rdtypes.ANY.SOA import SOA
+from dns.rdtypes.IN.SRV import SRV
+from dns.renderer import ADDITIONAL, ANSWER, AUTHORITY, Renderer
 
 from orchestra.objects.network.custom_dns.rules import Server
 
@@ -27,32 +39,23 @@ HEADER_BYTES: Final = 12
 PLAIN_UDP_BYTES = 512
 EDNS_BYTES = 1232
 TCP_BYTES = 65535
-# The extended response code for an unsupported EDNS version.
-BADVERS: Final = 16
+_TRUNCATED_REPLY: Final = QR | TC
 # The size of an OPT record without options.
 _OPT_BYTES = 11
-# The DO flag, in the TTL field of an OPT record.
-_DNSSEC_OK = 0x8000
 # The most bytes in one label, and in a whole name with the dots between its labels.
 _LABEL_MAX = 63
 _NAME_MAX = 253
-# The largest offset that a compression pointer can hold.
-_POINTER_OFFSET_MAX = 0x3FFF
-# Compression lets a small message hold many long names. To bound the time for decoding, these limit the chain
-# of pointers in one name and the total number of labels in one message.
-_POINTERS_MAX = 64
+# Compression lets a small message hold many long names. This limit on its labels bounds the time to decode.
 _LABELS_MAX = 50_000
-# dnslib's parser for each record type whose data may contain compressed names. The data of all other types
-# is passed through as bytes.
-_PARSERS_OF_TYPES_WITH_NAMES: Final = {
-    **{
-        QTYPE.reverse[name]: getattr(dnslib, name)
-        for name in ("NS", "CNAME", "SOA", "PTR", "MX", "SRV", "RP")
-    },
-    # The data of MD (3), MF (4), MB (7), MG (8) and MR (9) is one name, as for CNAME. That of MINFO (14) is
-    # two names, as for RP.
-    **dict.fromkeys((3, 4, 7, 8, 9), dnslib.CNAME),
-    14: dnslib.RP,
+# The layout of each record type whose data may contain compressed names. The data of all other types is
+# passed through as bytes.
+_LAYOUTS_WITH_NAMES: Final[dict[int, type[Rdata]]] = {
+    **{RdataType[name]: CNAME for name in ("CNAME", "NS", "PTR", "MD", "MF", "MB", "MG", "MR")},
+    RdataType.MINFO: RP,
+    RdataType.MX: MX,
+    RdataType.RP: RP,
+    RdataType.SOA: SOA,
+    RdataType.SRV: SRV,
 }
 
 
@@ -72,40 +75,67 @@ class DnsQuestion(NamedTuple):
     upstream: tuple[Server, ...] = ()
 
 
+class Record(NamedTuple):
+    """A resource record."""
+
+    name: dns.name.Name
+    ttl: int
+    data: Rdata
+
+    @property
+    def type(self) -> int:
+        return self.data.rdtype
+
+
 class DnsAnswer(NamedTuple):
     """The content of a reply: its response code, its three sections of records, and its AA flag."""
 
     code: int
-    records: Sequence[RR] = ()
-    authority: Sequence[RR] = ()
-    additional: Sequence[RR] = ()
+    records: Sequence[Record] = ()
+    authority: Sequence[Record] = ()
+    additional: Sequence[Record] = ()
     authoritative: bool = False
 
+    def with_ttls(self, ttl_of: Callable[[Record], int]) -> "DnsAnswer":
+        records, authority, additional = (
+            [Record(each.name, ttl_of(each), each.data) for each in section]
+            for section in (self.records, self.authority, self.additional)
+        )
+        return DnsAnswer(self.code, records, authority, additional, self.authoritative)
 
-SERVFAIL: Final = DnsAnswer(RCODE.SERVFAIL)
+
+SERVFAIL: Final = DnsAnswer(Rcode.SERVFAIL)
+
+
+class Header(NamedTuple):
+    """A message's header. Its last four fields count the entries of the sections."""
+
+    id: int
+    # These include the opcode, and the low four bits of the response code.
+    flags: int
+    questions: int
+    records: int
+    authority: int
+    additional: int
+
+    @property
+    def opcode(self) -> int:
+        return dns.opcode.from_flags(self.flags)
 
 
 class Message(NamedTuple):
     """A decoded query or reply."""
 
-    header: DNSHeader
-    # The question as it was sent, with its DNS class (such as IN) and its original upper and lower case.
-    raw_question: dnslib.DNSQuestion
-    # The same question with its name in lower case, and with the message's DO and CD flags.
+    header: Header
+    # The question's name in its original upper and lower case, and its class, such as IN.
+    name: dns.name.Name
+    class_: int
     question: DnsQuestion
     answer: DnsAnswer
-    # The OPT record, if the sender uses EDNS.
-    edns: RR | None
-
-    @property
-    def udp_bytes(self) -> int:
-        """The size of the largest datagram that may be sent to the sender of this message."""
-        # An OPT record has the sender's UDP payload size in its class field.
-        return (
-            PLAIN_UDP_BYTES
-            if self.edns is None
-            else min(max(int(self.edns.rclass), PLAIN_UDP_BYTES), EDNS_BYTES)
-        )
+    # None unless the sender uses EDNS.
+    edns_version: int | None
+    # The size of the largest datagram that may be sent to the sender.
+    udp_bytes: int
 
 
 def parse_name(text: str) -> Name:
@@ -118,32 +148,49 @@ def is_valid_name(name: Name) -> bool:
     return len(b".".join(name)) <= _NAME_MAX and all(0 < len(label) <= _LABEL_MAX for label in name)
 
 
-class _Buffer(DNSBuffer):  # type: ignore[misc]
-    """dnslib's message buffer, with limits on name compression."""
+def absolute(name: Name) -> dns.name.Name:
+    """Converts a valid name for dnspython."""
+    return dns.name.Name((*name, b""))
 
-    # The depth of recursion in `decode_name`, and the number of labels decoded from this message.
-    _depth = 0
+
+class _Parser(dns.wire.Parser):
     _labels = 0
 
-    def decode_name(self, last: int = -1) -> DNSLabel:
-        # dnslib calls this method recursively for each compression pointer. It does not detect two pointers
-        # that form a loop, so the depth is limited here.
-        self._depth += 1
-        if self._depth > _POINTERS_MAX:
-            raise MalformedMessage("too many compression pointers")
-        name = super().decode_name(last)
-        self._depth -= 1
-        self._labels += 1 + len(name.label)
-        if self._labels > _LABELS_MAX or not is_valid_name(name.label):
+    def get_name(self, origin: dns.name.Name | None = None, decompress: bool = True) -> dns.name.Name:
+        name = super().get_name(origin, decompress)
+        self._labels += len(name)
+        if self._labels > _LABELS_MAX:
             raise MalformedMessage("names are too long")
         return name
 
-    def encode_name(self, name: DNSLabel) -> None:
-        super().encode_name(name)
-        # dnslib stores each name's offset in `names`, to compress later occurrences. Remove the offsets that
-        # are too large for a compression pointer.
-        while self.names and next(reversed(self.names.values())) > _POINTER_OFFSET_MAX:
-            self.names.popitem()
+
+class _Offsets(dict[Any, int]):
+    """The offsets of a message's names, for compression.
+
+    Its keys are the names' labels. dnspython's names take long to hash, and ignore case, so that the case of
+    a question would spread to other names in its domains.
+    """
+
+    def get(self, name: dns.name.Name) -> int | None:  # type: ignore[override]
+        return super().get(name.labels)
+
+    def __setitem__(self, name: dns.name.Name, offset: int) -> None:
+        super().__setitem__(name.labels, offset)
+
+
+class _Records(NamedTuple):
+    """Records that a `Renderer` adds together or not at all. An RRset for each would double the time."""
+
+    records: Sequence[Record]
+
+    def to_wire(self, file: BytesIO, compress: _Offsets, origin: None) -> int:
+        for name, ttl, data in self.records:
+            name.to_wire(file, compress)
+            file.write(struct.pack("!HHIxx", data.rdtype, data.rdclass, ttl))
+            start = file.tell()
+            data.to_wire(file, compress)
+            file.getbuffer()[start - 2 : start] = (file.tell() - start).to_bytes(2)
+        return len(self.records)
 
 
 def is_query(data: bytes) -> bool:
@@ -154,63 +201,60 @@ def is_query(data: bytes) -> bool:
     return len(data) >= HEADER_BYTES and not data[2] & 0x80
 
 
-def decode_header(data: bytes) -> DNSHeader:
+def decode_header(data: bytes) -> Header:
     """Decodes the header of a message that has at least HEADER_BYTES."""
-    return DNSHeader.parse(DNSBuffer(data[:HEADER_BYTES]))
+    return Header(*struct.unpack_from("!6H", data))
 
 
 def decode(data: bytes) -> Message:
     """Decodes a message, without the records if it is a truncated reply. Raises: MalformedMessage."""
-    buffer = _Buffer(data)
+    parser = _Parser(data)
     try:
-        header = DNSHeader.parse(buffer)
-        if header.q != 1:
+        header = Header(*parser.get_struct("!6H"))
+        if header.questions != 1:
             raise MalformedMessage("a message must have one question")
-        raw_question = dnslib.DNSQuestion.parse(buffer)
-        counts = (0, 0, 0) if header.qr and header.tc else (header.a, header.auth, header.ar)
-        records, authority, others = ([_decode_record(buffer) for _ in range(count)] for count in counts)
-    except (dnslib.DNSError, dnslib.BufferError) as error:
+        name = parser.get_name()
+        type_, class_ = parser.get_struct("!HH")
+        counts = (0, 0, 0) if _TRUNCATED_REPLY & header.flags == _TRUNCATED_REPLY else header[3:]
+        records, authority, others = ([_decode_record(parser) for _ in range(count)] for count in counts)
+    except dns.exception.DNSException as error:
         raise MalformedMessage(str(error)) from error
-    additional = [record for record in others if record.rtype != QTYPE.OPT]
-    edns = next((record for record in others if record.rtype == QTYPE.OPT), None)
-    if any(record.rtype == QTYPE.OPT and record is not edns for record in (*records, *authority, *others)):
+    additional = [record for record in others if record.type != RdataType.OPT]
+    opt = next((record for record in others if record.type == RdataType.OPT), None)
+    if any(record.type == RdataType.OPT and record is not opt for record in (*records, *authority, *others)):
         raise MalformedMessage("a message may have one OPT record, in its additional section")
-    # EDNS extends the header's four bits of the response code by eight higher bits.
-    code = header.rcode if edns is None else header.rcode | edns.edns_rcode << 4
-    name = tuple(label.lower() for label in raw_question.qname.label)
-    question = DnsQuestion(name, raw_question.qtype, edns is not None and bool(edns.edns_do), bool(header.cd))
-    return Message(header, raw_question, question, DnsAnswer(code, records, authority, additional), edns)
+    # An OPT record has the high bits of the code, the version and flags as its TTL, and a size as its class.
+    edns_flags = 0 if opt is None else opt.ttl
+    version = None if opt is None else edns_flags >> 16 & 0xFF
+    udp_bytes = PLAIN_UDP_BYTES if opt is None else min(max(opt.data.rdclass, PLAIN_UDP_BYTES), EDNS_BYTES)
+    labels = tuple(label.lower() for label in name.labels[:-1])
+    question = DnsQuestion(labels, type_, bool(edns_flags & DO), bool(header.flags & CD))
+    answer = DnsAnswer(dns.rcode.from_flags(header.flags, edns_flags), records, authority, additional)
+    return Message(header, name, class_, question, answer, version, udp_bytes)
 
 
-def _decode_record(buffer: _Buffer) -> RR:
-    """Decodes one resource record.
-
-    Unlike dnslib's RR.parse, this checks the length of the data, and does not parse data that has no names.
-    """
-    name = buffer.decode_name()
-    type_, class_, ttl, length = buffer.unpack("!HHIH")
-    end = buffer.offset + length
-    data = _PARSERS_OF_TYPES_WITH_NAMES.get(type_, RD).parse(buffer, length)
-    if buffer.offset != end:
-        raise MalformedMessage("a record has the wrong length")
-    # An OPT record's data is a list of EDNS options. They apply to one hop only, and this server implements
-    # none, so the list is left empty.
-    return RR(name, type_, class_, ttl, [] if type_ == QTYPE.OPT else data)
+def _decode_record(parser: _Parser) -> Record:
+    name = parser.get_name()
+    type_, class_, ttl, length = parser.get_struct("!HHIH")
+    with parser.restrict_to(length):
+        data = _LAYOUTS_WITH_NAMES.get(type_, GenericRdata).from_wire_parser(class_, type_, parser)
+    return Record(name, ttl, data)
 
 
 def encode_query(question: DnsQuestion, id_: int, *, edns: bool) -> bytes:
     """Encodes a query to a recursive resolver."""
-    header = DNSHeader(id_, rd=1, cd=int(question.checking_disabled))
-    raw_question = dnslib.DNSQuestion(question.name, question.type, CLASS.IN)
-    return bytes(
-        dnslib.DNSRecord(header, [raw_question], ar=[_opt_record(question, code=0)] if edns else []).pack()
-    )
+    renderer = Renderer(id_, RD | (CD if question.checking_disabled else 0))
+    renderer.add_question(absolute(question.name), question.type)
+    if edns:
+        renderer.add_edns(0, DO if question.dnssec_ok else 0, EDNS_BYTES)
+    return _finish(renderer)
 
 
 def encode_rejection(data: bytes) -> bytes:
     """Encodes the error reply to a malformed query."""
     header = decode_header(data)
-    return _encode_header(_reply_header(header, RCODE.NOTIMP if header.opcode else RCODE.FORMERR))
+    code = Rcode.NOTIMP if header.opcode else Rcode.FORMERR
+    return _finish(Renderer(header.id, _reply_flags(header) | code))
 
 
 def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
@@ -218,63 +262,36 @@ def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
 
     A truncated reply still has the records that fit, for the sake of clients without TCP.
     """
-    header = _reply_header(query.header, answer.code)
-    header.aa = int(answer.authoritative)
-    buffer = _Buffer()
-    buffer.append(bytes(HEADER_BYTES))
-    query.raw_question.pack(buffer)
-    # Register the lower-case name at the question's offset. Records with that name are then compressed to a
-    # pointer to the question, so the client sees them in the same upper and lower case that it sent.
-    buffer.names[query.question.name] = HEADER_BYTES
-    limit -= 0 if query.edns is None else _OPT_BYTES
-    header.q = 1
-    header.a = _append_records(buffer, answer.records, limit)
-    if header.a == len(answer.records):
-        header.auth = _append_records(buffer, answer.authority, limit)
-    if header.a + header.auth < len(answer.records) + len(answer.authority):
-        header.tc = 1
+    code_flags, edns_flags = dns.rcode.to_flags(answer.code)
+    flags = _reply_flags(query.header) | code_flags | (AA if answer.authoritative else 0)
+    renderer = Renderer(query.header.id, flags, limit)
+    renderer.compress = _Offsets()
+    renderer.add_question(query.name, query.question.type, query.class_)
+    # Records with the question's name point to the question, so the client sees the case that it has sent.
+    if query.question.name:
+        renderer.compress[absolute(query.question.name)] = HEADER_BYTES
+    renderer.reserve(0 if query.edns_version is None else _OPT_BYTES)
+    try:
+        for section, records in ((ANSWER, answer.records), (AUTHORITY, answer.authority)):
+            for record in records:
+                renderer.add_rrset(section, _Records([record]))
+    except dns.exception.TooBig:
+        renderer.flags |= TC
     else:
         # Additional records are optional. Either all or none are included, because a client would mistake a
         # partial set for the complete one (RFC 2181, section 9).
-        end = buffer.offset
-        if _append_records(buffer, answer.additional, limit) == len(answer.additional):
-            header.ar = len(answer.additional)
-        else:
-            _truncate(buffer, end)
-    if query.edns is not None:
-        _opt_record(query.question, answer.code).pack(buffer)
-        header.ar += 1
-    return _encode_header(header) + bytes(buffer.data[HEADER_BYTES:])
+        with suppress(dns.exception.TooBig):
+            renderer.add_rrset(ADDITIONAL, _Records(answer.additional))
+    if query.edns_version is not None:
+        renderer.release_reserved()
+        renderer.add_edns(0, edns_flags | (DO if query.question.dnssec_ok else 0), EDNS_BYTES)
+    return _finish(renderer)
 
 
-def _append_records(buffer: _Buffer, records: Sequence[RR], limit: int) -> int:
-    """Appends records as long as the message stays within `limit` bytes. Returns how many were appended."""
-    for count, record in enumerate(records):
-        end = buffer.offset
-        record.pack(buffer)
-        if buffer.offset > limit:
-            _truncate(buffer, end)
-            return count
-    return len(records)
+def _reply_flags(query: Header) -> int:
+    return QR | RA | dns.opcode.to_flags(query.opcode) | query.flags & (RD | CD)
 
 
-def _truncate(buffer: _Buffer, end: int) -> None:
-    del buffer.data[end:]
-    buffer.offset = end
-
-
-def _reply_header(query: DNSHeader, code: int) -> DNSHeader:
-    return DNSHeader(
-        query.id, bitmap=0, qr=1, opcode=query.opcode, rd=query.rd, ra=1, cd=query.cd, rcode=code & 15
-    )
-
-
-def _encode_header(header: DNSHeader) -> bytes:
-    buffer = DNSBuffer()
-    header.pack(buffer)
-    return bytes(buffer.data)
-
-
-def _opt_record(question: DnsQuestion, code: int) -> RR:
-    """Returns an OPT record. Its TTL field holds the high bits of the response code, and the DO flag."""
-    return RR((), QTYPE.OPT, EDNS_BYTES, (code >> 4) << 24 | (_DNSSEC_OK if question.dnssec_ok else 0), [])
+def _finish(renderer: Renderer) -> bytes:
+    renderer.write_header()
+    return renderer.get_wire()

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from dnslib import RCODE
+from dns.rcode import Rcode
 
 from orchestra.base.log import get_logger
 from orchestra.objects.network.custom_dns.rules import RESOLV_CONF, Server
@@ -145,4 +145,4 @@ class Resolvers:
             log.debug("a resolver failed", resolver=resolver.address[0], error=error)
             return None
         self.reply_count += 1
-        return reply if reply.answer.code in (RCODE.NOERROR, RCODE.NXDOMAIN) else None
+        return reply if reply.answer.code in (Rcode.NOERROR, Rcode.NXDOMAIN) else None

@@ -10,7 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from dnslib import CLASS, CNAME, QTYPE, RCODE, RR
+from dns.rcode import Rcode
+from dns.rdataclass import RdataClass
+from dns.rdatatype import RdataType
+from dns.rdtypes.ANY.CNAME import CNAME
 
 from orchestra.objects.network.custom_dns import SettingsFile
 from orchestra.objects.network.custom_dns.rules import Server
@@ -18,7 +21,7 @@ from orchestra.objects.network.dns_service import DNS_SERVICE, is_served_by_node
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.network.dns import messages
 from orchestra_agent.network.dns.forwarder import DnsForwarder
-from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Message, Name
+from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, DnsQuestion, Message, Name, Record
 from orchestra_agent.network.dns.quota import Quota
 from orchestra_agent.network.dns.replies import Dependency, ReplyCache
 from orchestra_agent.network.dns.settings import DnsServerSettings
@@ -40,13 +43,15 @@ _SMALLEST_RECORD_BYTES: Final = 14
 # The dependency of replies that may be reused only briefly. A timer removes them all from the cache after at
 # most `DnsServerSettings.reuse_s` seconds.
 _SHORT_LIVED: Final = object()
-_NXDOMAIN: Final = DnsAnswer(RCODE.NXDOMAIN)
-# The record types that give a host's addresses. SVCB (64) and HTTPS (65) may have them as hints.
-_ADDRESS_TYPES: Final = (QTYPE.A, QTYPE.AAAA, QTYPE.ANY, 64, 65)
+_NXDOMAIN: Final = DnsAnswer(Rcode.NXDOMAIN)
+# The record types that give a host's addresses. SVCB and HTTPS may have them as hints.
+_ADDRESS_TYPES: Final = (RdataType.A, RdataType.AAAA, RdataType.ANY, RdataType.SVCB, RdataType.HTTPS)
 
 
-class _Rewrite(RR):  # type: ignore[misc]
+class _Rewrite(Record):
     """A CNAME that the client does not see: the records of its target get its name instead."""
+
+    data: CNAME
 
 
 class DnsResponder:
@@ -199,7 +204,7 @@ class DnsResponder:
 
     def _look_up_for_compose(
         self, names: "ComposeNames", question: DnsQuestion, max_records: int
-    ) -> tuple[list[RR], DnsAnswer | DnsQuestion, set[Dependency]]:
+    ) -> tuple[list[Record], DnsAnswer | DnsQuestion, set[Dependency]]:
         """Does what `_look_up_in_zone` does, in a Compose pod's view."""
         found = names.look_up(question, self._zone, max_records)
         if isinstance(found, DnsAnswer):
@@ -214,13 +219,13 @@ class DnsResponder:
 
     def _look_up_in_zone(
         self, question: DnsQuestion, max_records: int, namespace: str
-    ) -> tuple[list[RR], DnsAnswer | DnsQuestion, set[Dependency]]:
+    ) -> tuple[list[Record], DnsAnswer | DnsQuestion, set[Dependency]]:
         """Looks a question up in the zone, and follows the CNAMEs of ExternalName Services.
 
         Returns the CNAME records that were followed; the final answer, or the question to forward if the
         chain leaves the cluster; and the dependencies of that result. `namespace` is as for `Zone.answer`.
         """
-        aliases: list[RR] = []
+        aliases: list[Record] = []
         dependencies = set()
         # As under Docker, the short name of a Service takes precedence over the settings.
         custom = None if namespace else self._custom
@@ -228,7 +233,7 @@ class DnsResponder:
         if custom is not None:
             question = question._replace(name=custom.rewritten(original))
             if question.name != original:
-                aliases.append(_Rewrite(original, QTYPE.CNAME, rdata=CNAME(question.name)))
+                aliases.append(_Rewrite(*alias_record(original, question.name)))
         while len(aliases) <= _ALIASES_MAX:
             answer = None if custom is None else custom.answer(question, original, max_records)
             dependency = None
@@ -239,11 +244,11 @@ class DnsResponder:
             dependencies.add(dependency)
             if answer is None:
                 return aliases, self._routed(question, original), dependencies
-            is_alias = answer.records and answer.records[0].rtype == QTYPE.CNAME
-            if not is_alias or question.type in (QTYPE.CNAME, QTYPE.ANY):
+            first = answer.records[0].data if answer.records else None
+            if not isinstance(first, CNAME) or question.type in (RdataType.CNAME, RdataType.ANY):
                 return aliases, answer, dependencies
             aliases += answer.records
-            cname_target = answer.records[0].rdata.label.label
+            cname_target = first.target.labels[:-1]
             question = question._replace(name=cname_target)
             original = cname_target
             custom = self._custom
@@ -255,7 +260,7 @@ class DnsResponder:
     def _forward(
         self,
         query: Message,
-        aliases: list[RR],
+        aliases: list[Record],
         question: DnsQuestion,
         limit: int,
         client: str,
@@ -296,7 +301,7 @@ class DnsResponder:
         A client tries each domain of its search list before it asks for the name as it was given. musl stops
         at the first SERVFAIL, and would never reach the name that the zone or the cache can answer.
         """
-        if answer.code != RCODE.SERVFAIL:
+        if answer.code != Rcode.SERVFAIL:
             return answer
         labels = question.name
         unsuffixed = self._forwarder.without_search_domain(question)
@@ -324,15 +329,15 @@ class DnsResponder:
 def _refusal_code(query: Message) -> int:
     """Returns the error code for a query that this server does not support, or 0 if it is supported."""
     if query.header.opcode:
-        return int(RCODE.NOTIMP)
-    if query.edns is not None and query.edns.edns_ver:
-        return messages.BADVERS
-    if query.raw_question.qclass != CLASS.IN or query.question.type in (QTYPE.AXFR, QTYPE.IXFR):
-        return int(RCODE.REFUSED)
+        return Rcode.NOTIMP
+    if query.edns_version:
+        return Rcode.BADVERS
+    if query.class_ != RdataClass.IN or query.question.type in (RdataType.AXFR, RdataType.IXFR):
+        return Rcode.REFUSED
     return 0
 
 
-def _encode(query: Message, aliases: list[RR], answer: DnsAnswer, limit: int) -> bytes:
+def _encode(query: Message, aliases: list[Record], answer: DnsAnswer, limit: int) -> bytes:
     if aliases:
         # In a CNAME chain, the response code refers to the last name, and the AA flag to the first.
         # Source: RFC 6604.
@@ -342,12 +347,12 @@ def _encode(query: Message, aliases: list[RR], answer: DnsAnswer, limit: int) ->
     return messages.encode_reply(query, answer, limit)
 
 
-def _without_rewrites(records: Iterable[RR]) -> Iterator[RR]:
-    rewrite: RR | None = None
+def _without_rewrites(records: Iterable[Record]) -> Iterator[Record]:
+    rewrite: _Rewrite | None = None
     for record in records:
         if isinstance(record, _Rewrite):
             rewrite = record
-        elif rewrite is not None and record.rname == rewrite.rdata.label:
-            yield RR(rewrite.rname, record.rtype, record.rclass, record.ttl, record.rdata)
+        elif rewrite is not None and record.name == rewrite.data.target:
+            yield record._replace(name=rewrite.name)
         else:
             yield record

@@ -9,7 +9,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from ipaddress import ip_address
 from typing import Final
 
-from dnslib import QTYPE, RCODE
+from dns.rcode import Rcode
+from dns.rdatatype import RdataType
 
 from orchestra.linux.ip import Ip
 from orchestra.objects.network.https import is_private_host
@@ -18,7 +19,7 @@ from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name, p
 from orchestra_agent.network.exposure.clients import Clients
 from orchestra_agent.network.proxy_link import RouteName
 
-_TYPES: Final = (QTYPE.A, QTYPE.AAAA)
+_TYPES: Final = (RdataType.A, RdataType.AAAA)
 
 Ask = Callable[[DnsQuestion], Awaitable[DnsAnswer]]
 
@@ -28,7 +29,7 @@ async def leads_to_proxy(name: Name, route: RouteName, clients: Clients, ask: As
     if is_private_host(b".".join(name).decode("latin-1")):
         return True
     answers = await _address_answers(name, ask)
-    if any(each.code not in (RCODE.NOERROR, RCODE.NXDOMAIN) for each in answers):
+    if any(each.code not in (Rcode.NOERROR, Rcode.NXDOMAIN) for each in answers):
         return False
     public = {ip for ip in _addresses(answers) if not is_private(ip)}
     if not public:
@@ -50,6 +51,6 @@ async def _address_answers(name: Name, ask: Ask) -> list[DnsAnswer]:
 
 
 def _addresses(answers: Iterable[DnsAnswer]) -> set[Ip]:
-    records = (record for answer in answers for record in answer.records if record.rtype in _TYPES)
-    packed = (bytes(record.rdata.data) for record in records)
+    records = (record for answer in answers for record in answer.records if record.type in _TYPES)
+    packed = (record.data.to_generic().data for record in records)
     return {ip_address(each) for each in packed if len(each) in (4, 16)}

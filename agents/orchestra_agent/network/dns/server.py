@@ -141,7 +141,7 @@ class DnsServer:
     ) -> bytes | asyncio.Task[bytes]:
         if self._responder is None:
             # Imported lazily, so that a node whose pods resolve no names saves the memory of the responder's
-            # modules and of dnslib.
+            # modules and of dnspython.
             from orchestra_agent.network.dns.responder import DnsResponder
 
             self._responder = DnsResponder(

@@ -14,7 +14,16 @@ from collections.abc import Collection, Sequence
 from ipaddress import ip_address, ip_network
 from typing import Final, TypeVar
 
-from dnslib import CLASS, CNAME, NS, PTR, QTYPE, RCODE, RD, RR, SOA, SRV, TXT
+from dns.rcode import Rcode
+from dns.rdata import GenericRdata, Rdata
+from dns.rdataclass import IN
+from dns.rdatatype import RdataType
+from dns.rdtypes.ANY.CNAME import CNAME
+from dns.rdtypes.ANY.NS import NS
+from dns.rdtypes.ANY.PTR import PTR
+from dns.rdtypes.ANY.SOA import SOA
+from dns.rdtypes.ANY.TXT import TXT
+from dns.rdtypes.IN.SRV import SRV
 
 from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.objects.pods.dns import DEFAULT_DOMAIN
@@ -22,7 +31,15 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.dns.aliases import AliasIndex
 from orchestra_agent.network.dns.hosts import HostIndex, ServiceHost, cluster_ips, is_headless, pack_addresses
-from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, Name, is_valid_name, parse_name
+from orchestra_agent.network.dns.messages import (
+    SERVFAIL,
+    DnsAnswer,
+    Name,
+    Record,
+    absolute,
+    is_valid_name,
+    parse_name,
+)
 from orchestra_agent.network.dns.replies import Dependency
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.frontends import KUBERNETES_SERVICE
@@ -38,10 +55,10 @@ _NAME_SERVER: Final = (b"ns", b"dns")
 # fetches the public keys from that URL, so the name resolves to the API's Service, default/kubernetes.
 _ISSUER: Final = parse_name(CLUSTER_TLS_NAME)
 # The record type for a packed address of each length.
-_TYPE_BY_LENGTH: Final = {4: QTYPE.A, 16: QTYPE.AAAA}
-_NXDOMAIN = DnsAnswer(RCODE.NXDOMAIN)
+_TYPE_BY_LENGTH: Final = {4: RdataType.A, 16: RdataType.AAAA}
+_NXDOMAIN = DnsAnswer(Rcode.NXDOMAIN)
 # The name exists, but has no records of the requested type.
-_NO_DATA = DnsAnswer(RCODE.NOERROR)
+_NO_DATA = DnsAnswer(Rcode.NOERROR)
 T = TypeVar("T")
 
 
@@ -63,7 +80,10 @@ class Zone:
         self._own_addresses = pack_addresses([own_address])
         # The SOA's serial, refresh, retry, expire and minimum. Clients use only the last, as negative TTL.
         times = (1, 7200, 1800, 86400, TTL_S)
-        self._soa = SOA(_NAME_SERVER + self._domain, (b"hostmaster", *self._domain), times)
+        self._name_server = absolute(_NAME_SERVER + self._domain)
+        self._soa = SOA(
+            IN, RdataType.SOA, self._name_server, absolute((b"hostmaster", *self._domain)), *times
+        )
 
     def service_changed(self, key: ServiceKey) -> list[Dependency]:
         """Updates the indexes for a changed Service, and returns the dependencies that are now invalid."""
@@ -90,7 +110,7 @@ class Zone:
         keys = [key]
         if self._catalog.service(key) is None or prefix:
             is_below = (
-                bool(prefix) and self._answer_for_service(key, prefix, name, QTYPE.A, 1) is not _NXDOMAIN
+                bool(prefix) and self._answer_for_service(key, prefix, name, RdataType.A, 1) is not _NXDOMAIN
             )
             keys = [key] if is_below else self._aliases.owners(namespace, b".".join(name).decode("latin-1"))
         return [service for service in map(self._catalog.service, keys) if service is not None]
@@ -121,9 +141,7 @@ class Zone:
             targets = [self._full_name(key, host) for key, host in self._hosts.owners(address)]
             if not targets and not any(ip_address(address) in each for each in self._ranges):
                 return None, dependency
-            pointers = [
-                _record(name, QTYPE.PTR, PTR(each)) for each in targets[:max_records] if is_valid_name(each)
-            ]
+            pointers = [_pointer_record(name, each) for each in targets[:max_records] if is_valid_name(each)]
             found = _answer_with_type(pointers, type_) if pointers else _NXDOMAIN
         elif namespace and name and self.has_short_name(namespace, name):
             apex = name
@@ -133,7 +151,7 @@ class Zone:
         if found is SERVFAIL:
             return found, dependency
         # A negative answer has an SOA record for the top of the zone (`apex`), so that clients can cache it.
-        authority = () if found.records else [_record(apex, QTYPE.SOA, self._soa)]
+        authority = () if found.records else [_record(apex, self._soa)]
         return DnsAnswer(
             found.code, found.records, authority, found.additional, authoritative=True
         ), dependency
@@ -165,12 +183,14 @@ class Zone:
             case (b"svc" | b"pod" | b"dns",) | (_, b"pod"):
                 return _NO_DATA, None
             case (b"dns-version",):
-                return _answer_with_type([_record(name, QTYPE.TXT, TXT(_SCHEMA_VERSION))], type_), None
+                return _answer_with_type(
+                    [_record(name, TXT(IN, RdataType.TXT, [_SCHEMA_VERSION]))], type_
+                ), None
             case (b"ns", b"dns"):
                 return _answer_with_addresses(name, self._own_addresses, type_, max_records), None
             case ():
-                server = _record(name, QTYPE.NS, NS(_NAME_SERVER + name))
-                return _answer_with_type([_record(name, QTYPE.SOA, self._soa), server], type_), None
+                server = _record(name, NS(IN, RdataType.NS, self._name_server))
+                return _answer_with_type([_record(name, self._soa), server], type_), None
         return _NXDOMAIN, None
 
     def _answer_in_namespace(
@@ -202,14 +222,12 @@ class Zone:
             target = parse_name(service.spec.externalName)
             if not is_valid_name(target):
                 return SERVFAIL
-            return (
-                _NXDOMAIN if prefix else DnsAnswer(RCODE.NOERROR, [_record(name, QTYPE.CNAME, CNAME(target))])
-            )
+            return _NXDOMAIN if prefix else DnsAnswer(Rcode.NOERROR, [alias_record(name, target)])
         if len(prefix) == 1 and not prefix[0].startswith(b"_"):
             host = self._hosts.hosts_of(key).get(prefix[0])
             return _answer_with_addresses(name, host.addresses if host else (), type_, max_records)
         hosts = self._targets(key, service)
-        if not prefix and (type_ != QTYPE.SRV or not hosts):
+        if not prefix and (type_ != RdataType.SRV or not hosts):
             return _answer_with_addresses(
                 name, {each for host in hosts.values() for each in host.addresses}, type_, max_records
             )
@@ -222,7 +240,7 @@ class Zone:
         }
         if prefix and not srv_targets:
             return _NXDOMAIN
-        if len(prefix) == 1 or type_ not in (QTYPE.SRV, QTYPE.ANY):
+        if len(prefix) == 1 or type_ not in (RdataType.SRV, RdataType.ANY):
             return _NO_DATA
         records = []
         address_records = {}
@@ -231,13 +249,13 @@ class Zone:
             if is_valid_name(target):
                 # Equal weights that add up to about 100.
                 weight = max(100 // len(srv_targets), 1)
-                srv = SRV(priority=0, weight=weight, port=number, target=target)
-                records.append(_record(name, QTYPE.SRV, srv))
+                srv = SRV(IN, RdataType.SRV, priority=0, weight=weight, port=number, target=absolute(target))
+                records.append(_record(name, srv))
                 address_records[label] = _answer_with_addresses(
-                    target, hosts[label].addresses, QTYPE.ANY, max_records
+                    target, hosts[label].addresses, RdataType.ANY, max_records
                 ).records
         additional = [record for of_host in address_records.values() for record in of_host]
-        return DnsAnswer(RCODE.NOERROR, records, additional=additional)
+        return DnsAnswer(Rcode.NOERROR, records, additional=additional)
 
     def _targets(self, key: ServiceKey, service: core.Service) -> dict[bytes, ServiceHost]:
         """Returns the hosts that a Service's clients connect to, by host name.
@@ -257,15 +275,15 @@ class Zone:
 
 def _merge(answers: Sequence[DnsAnswer], max_records: int) -> DnsAnswer:
     """Combines the answers of the Services that share an alias."""
-    found = [answer for answer in answers if answer.code == RCODE.NOERROR]
+    found = [answer for answer in answers if answer.code == Rcode.NOERROR]
     if len(found) <= 1:
         return next(iter(found), _NXDOMAIN)
     records = [record for answer in found for record in answer.records]
     # A name with a CNAME may have no other record, so an ExternalName Service counts only without others.
-    records = [record for record in records if record.rtype != QTYPE.CNAME] or records[:1]
+    records = [record for record in records if record.type != RdataType.CNAME] or records[:1]
     # Several Services may select the same pod.
-    unique = {repr(record.rdata): record for record in records}
-    return DnsAnswer(RCODE.NOERROR, _random_sample(unique.values(), max_records))
+    unique = {record.data: record for record in records}
+    return DnsAnswer(Rcode.NOERROR, _random_sample(unique.values(), max_records))
 
 
 def _prefix_matches_port(prefix: Sequence[bytes], port_name: str, protocol: str) -> bool:
@@ -277,12 +295,16 @@ def _prefix_matches_port(prefix: Sequence[bytes], port_name: str, protocol: str)
     return not prefix or (bool(port_name) and labels[-len(prefix) :] == list(prefix))
 
 
-def _record(name: Name, type_: int, data: RD) -> RR:
-    return RR(name, type_, CLASS.IN, TTL_S, data)
+def _record(name: Name, data: Rdata) -> Record:
+    return Record(absolute(name), TTL_S, data)
 
 
-def _answer_with_type(records: Sequence[RR], type_: int) -> DnsAnswer:
-    return DnsAnswer(RCODE.NOERROR, [record for record in records if type_ in (record.rtype, QTYPE.ANY)])
+def _pointer_record(name: Name, target: Name) -> Record:
+    return _record(name, PTR(IN, RdataType.PTR, absolute(target)))
+
+
+def _answer_with_type(records: Sequence[Record], type_: int) -> DnsAnswer:
+    return DnsAnswer(Rcode.NOERROR, [record for record in records if type_ in (record.type, RdataType.ANY)])
 
 
 def _answer_with_addresses(
@@ -290,9 +312,11 @@ def _answer_with_addresses(
 ) -> DnsAnswer:
     if not addresses:
         return _NXDOMAIN
-    lengths = [length for length, each in _TYPE_BY_LENGTH.items() if type_ in (each, QTYPE.ANY)]
+    lengths = [length for length, each in _TYPE_BY_LENGTH.items() if type_ in (each, RdataType.ANY)]
     chosen = _random_sample([each for each in addresses if len(each) in lengths], max_records)
-    return DnsAnswer(RCODE.NOERROR, [_record(name, _TYPE_BY_LENGTH[len(each)], RD(each)) for each in chosen])
+    owner = absolute(name)
+    records = [Record(owner, TTL_S, GenericRdata(IN, _TYPE_BY_LENGTH[len(each)], each)) for each in chosen]
+    return DnsAnswer(Rcode.NOERROR, records)
 
 
 def answer_outside_zone(name: Name, addresses: Collection[bytes], type_: int, max_records: int) -> DnsAnswer:
@@ -301,11 +325,11 @@ def answer_outside_zone(name: Name, addresses: Collection[bytes], type_: int, ma
 
 
 def answer_with_pointer(name: Name, target: Name) -> DnsAnswer:
-    return DnsAnswer(RCODE.NOERROR, [_record(name, QTYPE.PTR, PTR(target))], authoritative=True)
+    return DnsAnswer(Rcode.NOERROR, [_pointer_record(name, target)], authoritative=True)
 
 
-def alias_record(name: Name, target: Name) -> RR:
-    return _record(name, QTYPE.CNAME, CNAME(target))
+def alias_record(name: Name, target: Name) -> Record:
+    return _record(name, CNAME(IN, RdataType.CNAME, absolute(target)))
 
 
 def _random_sample(items: Collection[T], max_records: int) -> list[T]:

@@ -3,7 +3,8 @@
 from ipaddress import ip_address
 
 import pytest
-from dnslib import QTYPE, RCODE
+from dns.rcode import Rcode
+from dns.rdatatype import RdataType
 
 from orchestra.objects.network.compose.names import names_in
 from orchestra.objects.network.compose.pods import RUN_LABEL, compose_pod_of
@@ -79,15 +80,15 @@ class Node:
             namespaces = searched_namespaces(pod, "cluster.local")
             self.pods.add_local(LocalComposePod(summary, namespaces, pod.spec.containers[0].name))
 
-    def ask(self, client, name, type_=QTYPE.A):
+    def ask(self, client, name, type_=RdataType.A):
         """Returns the pods in the answer, or the name that is looked up in the usual way."""
         names = ComposeNames(self.directory, self.pods.local[self.addresses[client]])
         found = names.look_up(DnsQuestion(parse_name(name), type_), self.zone, 10)
         if not isinstance(found, DnsAnswer):
             return b".".join(found).decode()
-        if found.code == RCODE.NXDOMAIN:
+        if found.code == Rcode.NXDOMAIN:
             return "NXDOMAIN"
-        answered = {str(ip_address(bytes(each.rdata.data))) for each in found.records}
+        answered = {str(ip_address(each.data.data)) for each in found.records}
         return {key for key, address in self.addresses.items() if address in answered}
 
     def reached_by(self, client):
@@ -142,8 +143,8 @@ def test_the_scope_of_names(node, client, name, expected):
 
 def test_an_alias_hides_only_the_addresses_of_an_outside_name(node):
     node.deploy(SHOP)
-    assert node.ask("shop/web", "example.org", QTYPE.AAAA) == set()
-    assert node.ask("shop/web", "example.org", QTYPE.TXT) == "example.org"
+    assert node.ask("shop/web", "example.org", RdataType.AAAA) == set()
+    assert node.ask("shop/web", "example.org", RdataType.TXT) == "example.org"
 
 
 def test_replicas_keep_their_numbers_while_others_have_exited(node):

@@ -187,5 +187,5 @@ async def test_serving_again_on_other_sockets(stage):
 
 
 def test_the_library_is_not_loaded_before_a_query():
-    script = "import sys, orchestra_agent.network.dns.server; sys.exit('dnslib' in sys.modules)"
+    script = "import sys, orchestra_agent.network.dns.server; sys.exit('dns' in sys.modules)"
     subprocess.run([sys.executable, "-c", script], check=True)

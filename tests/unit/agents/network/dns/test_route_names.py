@@ -3,9 +3,12 @@
 from ipaddress import ip_address, ip_network
 
 import pytest
-from dnslib import QTYPE, RCODE, RD, RR
+from dns.rcode import Rcode
+from dns.rdata import GenericRdata
+from dns.rdataclass import IN
+from dns.rdatatype import RdataType
 
-from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, parse_name
+from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, Record, absolute, parse_name
 from orchestra_agent.network.dns.route_names import leads_to_proxy
 from orchestra_agent.network.exposure.clients import Clients
 from orchestra_agent.network.proxy_link import RouteName
@@ -29,10 +32,12 @@ async def ask(question):
     if name.startswith("silent."):
         return SERVFAIL
     ips = [
-        ip for ip in map(ip_address, RECORDS.get(name, ())) if (ip.version == 4) == (question.type == QTYPE.A)
+        ip
+        for ip in map(ip_address, RECORDS.get(name, ()))
+        if (ip.version == 4) == (question.type == RdataType.A)
     ]
-    records = [RR(name, question.type, rdata=RD(ip.packed)) for ip in ips]
-    return DnsAnswer(RCODE.NOERROR if name in RECORDS else RCODE.NXDOMAIN, records)
+    records = [Record(absolute(name), 0, GenericRdata(IN, question.type, ip.packed)) for ip in ips]
+    return DnsAnswer(Rcode.NOERROR if name in RECORDS else Rcode.NXDOMAIN, records)
 
 
 @pytest.mark.parametrize(
