@@ -26,24 +26,6 @@ class Violation(NamedTuple):
     def __str__(self) -> str:
         return f"{self.path}: {self.message}" if self.path else self.message
 
-    @property
-    def lenient(self) -> bool:
-        """Whether the earlier release Orchestra 0.4.0 accepted objects with this violation.
-
-        The Kubernetes REST API rejects such an object. Orchestra's own gRPC API only warns about it, so that
-        old clients still work. A custom resource is rejected by both APIs.
-        """
-        return isinstance(self, LenientViolation)
-
-
-class LenientViolation(Violation):
-    """A violation whose `lenient` is True.
-
-    It is a subclass because a fourth field would break programs that unpack a Violation into three values.
-    """
-
-    __slots__ = ()
-
 
 class OrchestraError(Exception):
     """Base class of Orchestra's errors. str() is a sentence for the user."""

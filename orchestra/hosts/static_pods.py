@@ -53,9 +53,7 @@ def read_static_pod(path: Path, uid: str, node: str) -> core.Pod | str:
     meta.annotations[SOURCE] = FROM_FILE
     pod.spec.nodeName = node
     set_defaults(pod)
-    # Validation has become stricter since Orchestra 0.4.0. An error that 0.4.0 did not report is `lenient`,
-    # and is ignored here so that older manifests still run.
-    errors = [each for each in validate_create(pod) if not each.lenient]
+    errors = validate_create(pod)
     errors += (Violation(f"{each.path}[{each.key}]", why) for each, why in problems_in(pod, usages_in(pod)))
     if errors:
         return f"{path}: " + "; ".join(map(str, errors))

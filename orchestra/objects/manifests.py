@@ -6,7 +6,6 @@ BYTES_MAX of them.
 """
 
 import json
-import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, cast
@@ -14,8 +13,9 @@ from typing import Any, cast
 from orchestra.base.errors import Violation
 from orchestra.objects import kinds
 from orchestra.objects.codec import FieldProblem, decode, decode_manifest, render_path
-from orchestra.objects.codec.problems import MapKey
+from orchestra.objects.codec.problems import parse_path
 from orchestra.objects.copying import copy_of
+from orchestra.objects.generic import ratchet
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create, warnings_of
@@ -32,14 +32,19 @@ from orchestra.objects.syntax.tree import (
 )
 from orchestra.pb import meta
 
-__all__ = ["BYTES_MAX", "ManifestObject", "ManifestProblem", "ManifestResult", "load_documents"]
+__all__ = [
+    "BYTES_MAX",
+    "InvalidObject",
+    "ManifestObject",
+    "ManifestProblem",
+    "ManifestResult",
+    "load_documents",
+]
 
 PROBLEMS_MAX = 200
 PATH_LENGTH_MAX = 512
 MESSAGE_LENGTH_MAX = 1024
 
-# One step of a field path: a name, or an index or a map key in brackets.
-_STEP = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 _QUOTES_HINT = "put it in quotes"
 # These kinds contain CEL expressions, which only a master compiles and checks.
 _WITH_CEL = (
@@ -90,6 +95,20 @@ class ManifestObject:
 
 
 @dataclass(frozen=True, slots=True)
+class InvalidObject:
+    """An object that is well-formed, but breaks rules of its kind."""
+
+    manifest: ManifestObject
+    problems: tuple[ManifestProblem, ...]
+
+    def adds_nothing_to(self, stored: kinds.ApiObject) -> bool:
+        """Whether the stored object has all these violations already, so that an update may repeat them."""
+        trial = _as_created(self.manifest.obj)
+        violations = validate_create(trial, compiles=False)
+        return not ratchet.added(violations, trial, validate_create(stored, compiles=False), stored)
+
+
+@dataclass(frozen=True, slots=True)
 class ManifestResult:
     """The valid objects, and the errors of the invalid ones, both in the order of the text."""
 
@@ -99,6 +118,8 @@ class ManifestResult:
     warnings: tuple[ManifestProblem, ...] = ()
     # False if loading stopped early, so that the text may have more objects.
     is_whole: bool = True
+    # The objects behind some of the `problems`.
+    invalid: tuple[InvalidObject, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +170,7 @@ def load_documents(
         tuple(loader.problems),
         tuple(loader.warnings),
         is_whole=is_whole and not budget.is_used_up,
+        invalid=tuple(loader.invalid),
     )
 
 
@@ -157,6 +179,7 @@ class _Loader:
 
     def __init__(self, source: str, by_name: bool, strict: bool, partial: bool, custom: bool) -> None:
         self.objects: list[ManifestObject] = []
+        self.invalid: list[InvalidObject] = []
         self.problems: list[ManifestProblem] = []
         self.warnings: list[ManifestProblem] = []
         self._source = source
@@ -286,22 +309,25 @@ class _Loader:
         undecoded = [(*item.path, *problem.path) for problem in problems]
         if self._expects_complete_objects:
             # The compilation of CEL expressions is left to the master.
-            all_violations = validate_create(_as_created(obj), compiles=False)
+            errors = validate_create(_as_created(obj), compiles=False)
         else:
-            all_violations = _check_name(obj)
-        # The gRPC API, which the `orchestra` command uses, only warns about a `lenient` violation, so it is a
-        # warning here too.
-        errors = [each for each in all_violations if not each.lenient]
+            errors = _check_name(obj)
+        problems_before = len(self.problems)
         for violation in errors:
-            path = (*item.path, *_parse_path(violation.path))
+            path = (*item.path, *parse_path(violation.path))
             if not undecoded or _is_independent(root, path, violation, undecoded):
                 self._add_problem(root.line_at(path), render_path(path), violation.message)
-        if not errors and not problems and is_valid:
-            node = item.node if kinds.kind_of(obj) in _WITH_CEL else None
-            self.objects.append(ManifestObject(obj, self._source, item.node.line, data, node, item.path))
-            warnings = all_violations + warnings_of(obj) if self._expects_complete_objects else []
+        if problems or not is_valid:
+            return
+        node = item.node if kinds.kind_of(obj) in _WITH_CEL else None
+        manifest = ManifestObject(obj, self._source, item.node.line, data, node, item.path)
+        if errors:
+            self.invalid.append(InvalidObject(manifest, tuple(self.problems[problems_before:])))
+        else:
+            self.objects.append(manifest)
+            warnings = warnings_of(obj) if self._expects_complete_objects else []
             for warning in warnings[: PROBLEMS_MAX - len(self.warnings)]:
-                path = (*item.path, *_parse_path(warning.path))
+                path = (*item.path, *parse_path(warning.path))
                 self.warnings.append(self._problem(root.line_at(path), render_path(path), warning.message))
 
 
@@ -377,15 +403,3 @@ def with_quoting_hint(message: str, node: TreeNode | None) -> str:
     if read_as == node.text:
         return f"{message}: {quoted}"
     return f"expected a string, got {node.text[:64]}, which YAML reads as {read_as}: {_QUOTES_HINT}: {quoted}"
-
-
-def _parse_path(path: str) -> TreePath:
-    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`."""
-    steps: list[str | int] = []
-    for found in _STEP.finditer(path):
-        name, bracket = found.groups()
-        if name is not None:
-            steps.append(name)
-        else:
-            steps.append(int(bracket) if bracket.isdecimal() and len(bracket) < 10 else MapKey(bracket))
-    return tuple(steps)

@@ -67,7 +67,7 @@ def slice_of(name: str, pods: list[core.Pod], ready: bool = True) -> discovery.E
     )
     made.metadata.labels["kubernetes.io/service-name"] = "web"
     for pod in pods:
-        endpoint = made.endpoints.add(addresses=["127.0.0.1"], nodeName=pod.spec.nodeName)
+        endpoint = made.endpoints.add(addresses=["192.0.2.1"], nodeName=pod.spec.nodeName)
         endpoint.conditions.ready = ready
         endpoint.targetRef.kind, endpoint.targetRef.name = "Pod", pod.metadata.name
         endpoint.targetRef.namespace, endpoint.targetRef.uid = "default", pod.metadata.uid

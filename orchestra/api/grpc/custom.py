@@ -43,11 +43,7 @@ T = TypeVar("T")
 
 
 class CustomRepresentation(ObjectRepresentation):
-    """The representation of one served version of a custom kind, for one request.
-
-    Writes of custom objects always get Kubernetes' full validation, whereas for built-in kinds this gRPC
-    service turns some validation errors into warnings.
-    """
+    """The representation of one served version of a custom kind, for one request."""
 
     version: CustomVersion
 
@@ -66,7 +62,7 @@ class CustomRepresentation(ObjectRepresentation):
             CALLER.get().warn(version.warning)
 
     def write_options(self, request: Any) -> WriteOptions:
-        return replace(super().write_options(request), strict=True, resource=self.version)
+        return replace(super().write_options(request), kubernetes_wording=True, resource=self.version)
 
     def check_subresource(self, subresource: str, name: str) -> None:
         if subresource and not (subresource == "status" and self.version.has_status):

@@ -33,12 +33,14 @@ from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.envelopes import envelope
+from orchestra.objects.generic.requests import lacks_required_version
 from orchestra.objects.kinds import POD, ApiObject, wrap
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
+from orchestra.store.objects.verbs.writer import namespaced_name
 
 # The size limit of a list page for Orchestra's own client. It is large because a user's script might ignore
 # the continue token. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
@@ -138,6 +140,8 @@ class ObjectsService:
     async def Create(self, request: api.CreateRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Create", request)
         obj = await representation.from_request(request.object)
+        # As kubectl does, so that an exported object can be created again.
+        obj.metadata.ClearField("resourceVersion")
         return await representation.encode_write_result(
             await self._objects.create(
                 obj, dry_run=request.dry_run, write_options=representation.write_options(request)
@@ -152,8 +156,14 @@ class ObjectsService:
 
     async def _update(self, method: str, request: api.UpdateRequest, subresource: str) -> bytes:
         representation = await representation_for(self._objects, method, request)
+        obj = await representation.from_request(request.object)
+        kind = representation.kind
+        if kind.is_built_in and lacks_required_version(obj):
+            # As `kubectl replace` does.
+            stored = await self._objects.get(kind, *namespaced_name(kind, obj))
+            obj.metadata.resourceVersion = stored.metadata.resourceVersion
         updated = await self._objects.update(
-            await representation.from_request(request.object),
+            obj,
             subresource=subresource,
             dry_run=request.dry_run,
             write_options=representation.write_options(request),

@@ -56,10 +56,7 @@ class ObjectRepresentation:
         return namespace if self.kind.namespaced else ""
 
     def write_options(self, request: Any) -> WriteOptions:
-        """Returns the options for a write request.
-
-        Earlier releases accepted any field manager, so an invalid name is sanitized instead of refused.
-        """
+        """Returns the options for a write request. An invalid name of a field manager is sanitized."""
         if not hasattr(request, "field_manager"):
             return WriteOptions(warn=CALLER.get().warn)
         manager = "".join(filter(str.isprintable, request.field_manager[:_MANAGER_CHARS_MAX]))
@@ -114,8 +111,7 @@ def _planned_objects(request: Any) -> tuple[ApiObject, ...]:
             raise BadRequest(f"a planned object may have {_PLANNED_BYTES_MAX} bytes")
         # Admission treats these like stored objects, and relies on those being valid.
         obj = with_defaults(obj)
-        # A `lenient` violation breaks a rule that earlier releases did not enforce, and is tolerated here.
-        if violations := [violation for violation in validate_create(obj) if not violation.lenient]:
+        if violations := validate_create(obj):
             raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
         planned.append(obj)
     return tuple(planned)

@@ -20,7 +20,7 @@ from orchestra.objects.codec import decode, render_path
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.wire import count_values, from_wire
 from orchestra.objects.codec.zero_values import clear_zeros
-from orchestra.objects.generic.strict import wrong_kind
+from orchestra.objects.generic.requests import wrong_kind
 from orchestra.objects.ownership.recording import with_explicit_reset
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.syntax.json_values import NotJson, check_depth_and_size, load_json

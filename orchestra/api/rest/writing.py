@@ -330,8 +330,8 @@ def parse_write_options(call: RestCall, options_kind: str) -> WriteOptions:
     hidden = hidden_annotations(call.request.header("user-agent"), resource.kind) if resource else ()
     return WriteOptions(
         manager=manager,
-        # Validate exactly as Kubernetes does. This is unrelated to `fieldValidation=Strict`.
-        strict=True,
+        kubernetes_wording=True,
+        subresource_writes_metadata=True,
         unknown_fields=validation,
         warn=call.warn,
         # The API group and version in which the store interprets a patch. The stored version may differ.

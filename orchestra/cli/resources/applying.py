@@ -11,6 +11,7 @@ from orchestra.cli.resources.dry_run import PlannedObjects
 from orchestra.cli.resources.files import LoadedManifests, namespaces_first, set_namespaces
 from orchestra.cli.resources.finding import filenames
 from orchestra.cli.resources.manifest_errors import is_kind_pending, validate_locally, write_manifest
+from orchestra.cli.resources.stored_mistakes import accept_stored_mistakes
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.selectors import parse_label_selector
@@ -50,12 +51,11 @@ class Applier:
             raise UsageError("must specify -f: a file, a folder, or - for standard input")
         validate = getattr(options, "validate", "strict")
         # A manifest for server-side apply may be partial: it has only the fields that its manager owns.
-        return cls(
-            session,
-            await load_with_custom_kinds(
-                session, filenames(session), validate=validate, partial=options.server_side
-            ),
+        loaded = await load_with_custom_kinds(
+            session, filenames(session), validate=validate, partial=options.server_side
         )
+        await accept_stored_mistakes(session, loaded)
+        return cls(session, loaded)
 
     def __init__(self, session: Session, loaded: LoadedManifests) -> None:
         options = session.options

@@ -11,7 +11,7 @@ from pathlib import Path
 from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.resources.sources import KUSTOMIZATION_PREFIX, reject_templates
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, NAMESPACE, ApiObject, kind_of
-from orchestra.objects.manifests import BYTES_MAX, ManifestObject, load_documents
+from orchestra.objects.manifests import BYTES_MAX, InvalidObject, ManifestObject, load_documents
 
 _STRICT = ("strict", "true")
 _LENIENT = ("warn", "ignore", "false")
@@ -34,6 +34,8 @@ class LoadedManifests:
     is_strict: bool = True
     # Whether the caller needs only the objects' kinds, namespaces and names, as `delete -f` does.
     by_name: bool = False
+    # The objects that are not among `objects` because they break rules of their kind.
+    invalid: list[InvalidObject] = field(default_factory=list)
 
 
 class ComposeFileGiven(UsageError):
@@ -158,6 +160,7 @@ def load(
             _reject_compose_file(name, data)
         loaded.manifests.update((id(found.obj), found) for found in result.objects)
         loaded.objects.extend(found.obj for found in result.objects)
+        loaded.invalid.extend(result.invalid)
         loaded.problems.extend(map(str, result.problems))
         loaded.warnings.extend(f"Warning: {warning}" for warning in result.warnings)
         was_parsed_to_end = result.is_whole

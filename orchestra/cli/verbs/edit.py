@@ -125,13 +125,18 @@ def _parse_edited(body: str, obj: ApiObject, file_name: str) -> tuple[ManifestOb
     """Parses the edited text of `obj`. Returns the new object and no errors, or None and the errors."""
     kind = kind_of(obj)
     result = load_documents(body.encode(), file_name, custom=not kind.is_built_in)
-    errors_found = [str(problem) for problem in result.problems]
+    # The edit may keep the violations that the object has already.
+    kept = [
+        each for each in result.invalid if kind_of(each.manifest.obj) is kind and each.adds_nothing_to(obj)
+    ]
+    errors_found = [str(each) for each in result.problems if all(each not in one.problems for one in kept)]
     if errors_found:
         return None, errors_found
-    if len(result.objects) != 1:
-        return None, [f"there must be exactly one object, found {len(result.objects)}"]
+    objects = [*result.objects, *(each.manifest for each in kept)]
+    if len(objects) != 1:
+        return None, [f"there must be exactly one object, found {len(objects)}"]
     # `parsed.obj` is a dictionary for a custom kind. `custom_object` wraps it to give it `.metadata`.
-    parsed = result.objects[0]
+    parsed = objects[0]
     edited = (
         custom_object(kind, parsed.obj)
         if isinstance(kind, CustomKind) and isinstance(parsed.obj, dict)

@@ -20,6 +20,7 @@ from orchestra.cli.resources.custom import load_with_custom_kinds
 from orchestra.cli.resources.files import LoadedManifests, set_namespaces
 from orchestra.cli.resources.finding import filenames, request_namespace, target_of
 from orchestra.cli.resources.manifest_errors import validate_locally, write_manifest
+from orchestra.cli.resources.stored_mistakes import accept_stored_mistakes
 from orchestra.cli.session import Session
 from orchestra.client.waiting.watches import wait_until_deleted
 from orchestra.objects.kinds import ApiObject, kind_of
@@ -31,6 +32,9 @@ async def _replace(session: Session) -> int:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
+    # --force creates the object anew, so it must be valid.
+    if not session.options.force:
+        await accept_stored_mistakes(session, loaded)
     if not loaded.objects and not loaded.problems:
         raise UsageError("no objects passed to replace")
     set_namespaces(loaded.objects, session.settings.namespace, session.settings.is_namespace_explicit)

@@ -129,6 +129,12 @@ def _set_hostname(context: Context, group: Group, member: Member) -> None:
             context.info(path, f"`hostname` prints {spec.hostnameOverride}, and both names resolve")
 
 
+def _plain_address(text: str) -> str:
+    """Returns an IP address as Kubernetes takes it, so not IPv4-mapped. Raises: ValueError."""
+    address = ip_address(text)
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
 def _add_extra_hosts(context: Context, group: Group, member: Member) -> None:
     aliases = group.template.spec.hostAliases
     for index, entry in enumerate(member.service.get("extra_hosts", ())):
@@ -138,7 +144,7 @@ def _add_extra_hosts(context: Context, group: Group, member: Member) -> None:
             member.options.setdefault("hostGateway", []).extend(hosts.split())
             continue
         try:
-            ip = str(ip_address(address.strip("[]")))
+            ip = _plain_address(address.strip("[]"))
         except ValueError:
             context.error(path, f"{address} is not an IP address")
             continue
@@ -166,13 +172,13 @@ def _set_dns(context: Context, group: Group, member: Member) -> None:
         if name and (name, value) != ("ndots", "0"):
             # That is Docker's default. Here it would keep musl from finding services through the search list.
             spec.dnsConfig.options.add(name=name, value=value or None)
-    servers = list(dict.fromkeys(service.get("dns", ())))
-    if not servers or spec.dnsConfig.nameservers:
+    if not service.get("dns") or spec.dnsConfig.nameservers:
         return
     path = member.path("dns")
-    for server in servers:
+    servers = []
+    for server in dict.fromkeys(service["dns"]):
         try:
-            ip_address(server)
+            servers.append(_plain_address(server))
         except ValueError:
             context.error(path, f'"{server}" is not an IP address')
     # Docker answers for the project's names itself, and forwards only other names to these servers.

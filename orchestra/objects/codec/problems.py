@@ -1,5 +1,6 @@
 """The problems found while decoding JSON into an object, and how their messages show paths and values."""
 
+import re
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
@@ -19,6 +20,8 @@ PROBLEMS_MAX: Final = 1000
 SHOWN_LENGTH_MAX: Final = 48
 # A message does not show an integer this large or larger: Python refuses to format thousands of digits.
 _SHOWN_INTEGER_LIMIT: Final = 10**40
+# One step of a field path: a name, or an index or a map key in brackets.
+_STEP: Final = re.compile(r"([^.\[\]]+)|\[([^\]]*)\]")
 
 
 class MapKey(str):
@@ -39,6 +42,18 @@ def render_path(path: Path) -> str:
         else:
             text += f".{step}" if text else step
     return text
+
+
+def parse_path(path: str) -> Path:
+    """Parses a violation's path, such as `spec.containers[0].limits[cpu]`."""
+    steps: list[str | int] = []
+    for found in _STEP.finditer(path):
+        name, bracket = found.groups()
+        if name is not None:
+            steps.append(name)
+        else:
+            steps.append(int(bracket) if bracket.isdecimal() and len(bracket) < 10 else MapKey(bracket))
+    return tuple(steps)
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ fields. A field is "plain" if it is no pointer in Go. Go clients send `workingDi
 even if the object lacked them, and to Kubernetes these mean the same as no value. So one object has many
 equivalent representations.
 
-- `clear_zeros` removes such zero values from the body of a REST request. Writes through Orchestra's gRPC API
+- `clear_zeros` removes such zero values from a patch's result and the body of a REST request. Other writes
   skip that step, so a stored object may have any representation.
 - `keep_representation` keeps a mere change of representation from looking like an update. If the stored
   object has `workingDir: ""` and the new one omits that field, `keep_representation` adds `workingDir: ""` to

@@ -65,14 +65,19 @@ def is_ready_for_removal(obj: ApiObject) -> bool:
 
 def check_preconditions(kind: Kind, found: meta.ObjectMeta, options: meta.DeleteOptions) -> None:
     """Raises PreconditionFailed when the options demand another uid or resourceVersion."""
-    for field in ("uid", "resourceVersion"):
+    for field, label, likely_cause in (
+        ("uid", "UID", "deleted and then recreated"),
+        ("resourceVersion", "ResourceVersion", "modified"),
+    ):
         expected = getattr(options.preconditions, field)
         actual = getattr(found, field)
-        if options.preconditions.HasField(field) and expected != actual:
+        if options.preconditions.HasField(field) and expected != actual:  # type: ignore[arg-type]
+            subject = ".".join(filter(None, (kind.kind, kind.group)))
             raise PreconditionFailed(
-                f'{kind.resource} "{found.name}" was not deleted: the request demands {field} {expected}, '
-                f"the object has {field} {actual}",
-                kind=kind.resource,
+                f'Operation cannot be fulfilled on {subject} "{found.name}": the {label} in the precondition '
+                f"({expected}) does not match the {label} in record ({actual}). The object might have been "
+                f"{likely_cause}",
+                kind=subject,
                 name=found.name,
             )
 

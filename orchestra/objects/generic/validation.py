@@ -11,8 +11,9 @@ from itertools import islice
 
 from orchestra.base.errors import Violation
 from orchestra.objects import names
+from orchestra.objects.generic import ratchet
 from orchestra.objects.generic.defaults import with_defaults
-from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.kinds import POD_TEMPLATE, ApiObject, kind_of
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.objects.validation.metadata import validate_metadata, validate_metadata_update
 from orchestra.objects.validation.violations import FieldErrors
@@ -21,6 +22,7 @@ from orchestra.objects.validation.workload.scale_to_zero import (
     scale_to_zero_warnings,
     validate_scale_to_zero,
 )
+from orchestra.pb import core
 
 # The most warnings that are taken from a strategy. There could be millions: for example, a pod gets one for
 # each pair of overlapping file paths in a volume.
@@ -30,12 +32,10 @@ WARNINGS_MAX = 200
 def validate_as_sent(obj: ApiObject, old: ApiObject | None) -> list[Violation]:
     """Validates an object as the client sent it, for errors that defaulting would hide.
 
-    An example is an explicit "" in a Job's completionMode. All returned violations are marked as "lenient":
-    the REST API rejects the write, as Kubernetes does, but Orchestra's own gRPC API accepts it with a
-    warning.
+    An example is an explicit "" in a Job's completionMode.
     """
     errors = FieldErrors()
-    strategy_of(kind_of(obj)).validate_before_defaults(errors.lenient, obj, old)
+    strategy_of(kind_of(obj)).validate_before_defaults(errors, obj, old)
     return errors.violations
 
 
@@ -50,31 +50,41 @@ def validate_create(obj: ApiObject, *, compiles: bool = True) -> list[Violation]
 def validate_update(new: ApiObject, old: ApiObject, subresource: str = "") -> list[Violation]:
     """Validates an object that is about to replace `old`.
 
-    `subresource` is the one that was written, or "" for the whole object. Violations that `old` has too are
-    not reported, so that an object that was stored before a rule existed can still be updated.
+    `subresource` is the one that was written, or "" for the whole object. The result is ratcheted.
     """
     errors = FieldErrors()
     strategy = strategy_of(kind_of(new))
     validate_metadata_update(errors, new.metadata, old.metadata)
-    violations = _object_violations(new)
-    if violations:
-        old_violations = set(_object_violations(old))
-        errors.violations += [violation for violation in violations if violation not in old_violations]
+    if violations := _object_violations(new):
+        errors.violations += ratchet.added(violations, new, _object_violations(old), old)
     if subresource:
         strategy.subresources[subresource].validate(errors, new, old)
     else:
         has_new_spec = getattr(new, "spec", None) != getattr(old, "spec", None)
-        # An object that an earlier release has stored may lack newer defaults. They are added to `old`, so
-        # that they do not count as changes of immutable fields.
+        # A stored object may lack newer defaults, which must not count as changes of immutable fields.
         strategy.validate_update(errors, new, with_defaults(old) if has_new_spec else old)
     return errors.violations
 
 
 def validate_status_update(new: ApiObject, old: ApiObject) -> list[Violation]:
-    """Validates a write of the status subresource."""
+    """Validates a write of the status subresource. The result is ratcheted."""
     errors = FieldErrors()
     validate_metadata_update(errors, new.metadata, old.metadata)
-    strategy_of(kind_of(new)).validate_status_update(errors, new, old)
+    if violations := _status_violations(new, old):
+        errors.violations += ratchet.added(violations, new, _status_violations(old, old), old)
+    return errors.violations
+
+
+def stored_violations(obj: ApiObject) -> list[Violation]:
+    """Returns all violations of a stored object, also those in its status."""
+    return validate_create(obj) + (_status_violations(obj, obj) if kind_of(obj).has_status else [])
+
+
+def template_violations(template: core.PodTemplateSpec) -> list[Violation]:
+    """Returns the violations of a pod template, whichever workload has it."""
+    holder = with_defaults(core.PodTemplate(template=template))
+    errors = FieldErrors()
+    strategy_of(POD_TEMPLATE).validate(errors, holder)
     return errors.violations
 
 
@@ -117,6 +127,12 @@ def _name_warnings(name: str, used_in: str) -> Iterator[Violation]:
             f"this is used in {used_in}, which can result in surprising behavior; a DNS label is recommended"
         )
         yield Violation("metadata.name", f"{message}: [{' '.join(problems)}]")
+
+
+def _status_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
+    errors = FieldErrors()
+    strategy_of(kind_of(new)).validate_status_update(errors, new, old)
+    return errors.violations
 
 
 def _object_violations(obj: ApiObject) -> list[Violation]:

@@ -9,3 +9,5 @@ from typing import Final
 
 # The field manager of all subcommands of `orchestra snapshot`. What a restore writes is not refused.
 RESTORER: Final = "orchestra-snapshot"
+# The annotation of a ControllerRevision that a client has created with an invalid pod template.
+INVALID_TEMPLATE: Final = "orchestra.dev/invalid-template"

@@ -640,6 +640,11 @@ sections:
         a public node. `sites:A,B`: it had only these sites, and no public node. `NAME=SCOPE` follows for
         each host name that was added under another scope. `-` is the default scope.
       see: how-to/exposure.md#the-defaults
+    orchestra.dev/invalid-template:
+      where: ControllerRevision
+      by: the masters
+      means: A client has created the revision with an invalid pod template, so no workload can be rolled back to it.
+      see: reference/manifests.md#objects-that-are-stored-invalid
     orchestra.dev/default-exposure-scope:
       where: ServiceCIDR `kubernetes`
       by: the first master

@@ -1,10 +1,8 @@
 """The defaults, validation and columns that mutating and validating admission policies have in common."""
 
 import re
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.docs.admission import ADMISSION_DOCS
 from orchestra.objects.kinds import ObjectT
@@ -53,8 +51,8 @@ class PolicyOrBindingStrategy(Strategy[ObjectT]):
     update_requires_resource_version = True
     docs = ADMISSION_DOCS
 
-    def warnings(self, obj: ObjectT) -> Iterable[Violation]:
-        return webhooks.name_warnings(obj)
+    def validate_create(self, errors: FieldErrors, obj: ObjectT) -> None:
+        webhooks.validate_name(errors, obj.metadata.name)
 
 
 def set_policy_defaults(spec: "PolicySpecLike") -> None:

@@ -92,7 +92,7 @@ class EndpointSliceStrategy(Strategy[discovery.EndpointSlice]):
                 errors.check(f"{path}.name", port.name, names.dns_label)
             errors.unique(f"{path}.name", port.name, seen)
             errors.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
-            errors.lenient.check_if_set(path, port, "appProtocol", names.qualified_name)
+            errors.check_if_set(path, port, "appProtocol", names.qualified_name)
             if port.port:
                 validate_port_number(errors, f"{path}.port", port.port)
 
@@ -182,7 +182,7 @@ def _validate_endpoint(
         for index, address in enumerate(endpoint.addresses):
             address_path = f"{path}.addresses[{index}]"
             if errors.check(address_path, address, _ADDRESS_CHECKS[address_type]):
-                errors.lenient.check(
+                errors.check(
                     address_path,
                     address,
                     _single_label_problem if address_type == "FQDN" else endpoint_problem,
@@ -190,7 +190,7 @@ def _validate_endpoint(
     errors.check_if_set(path, endpoint, "hostname", names.dns_label)
     errors.check_if_set(path, endpoint, "nodeName", names.dns_subdomain)
     if endpoint.HasField("hints"):
-        _validate_hints(errors.lenient, endpoint.hints, f"{path}.hints")
+        _validate_hints(errors, endpoint.hints, f"{path}.hints")
 
 
 def _single_label_problem(name: str) -> str | None:

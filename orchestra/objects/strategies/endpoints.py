@@ -13,7 +13,7 @@ from orchestra.objects.strategies.endpoint_slice import PORTS_MAX, truncated_lis
 from orchestra.objects.strategies.strategy import Strategy
 from orchestra.objects.validation.addresses import (
     endpoint_problem,
-    ip_problem,
+    ip_field_problem,
     ip_warnings,
     is_plain_ipv4_endpoint,
 )
@@ -105,8 +105,8 @@ def _is_trivially_valid(address: core.EndpointAddress) -> bool:
 
 
 def _validate_address(errors: FieldErrors, address: core.EndpointAddress, path: str) -> None:
-    if errors.check(f"{path}.ip", address.ip, ip_problem):
-        errors.lenient.check(f"{path}.ip", address.ip, endpoint_problem)
+    if errors.check(f"{path}.ip", address.ip, ip_field_problem):
+        errors.check(f"{path}.ip", address.ip, endpoint_problem)
     if address.hostname:
         errors.check(f"{path}.hostname", address.hostname, names.dns_label)
     errors.check_if_set(path, address, "nodeName", names.dns_subdomain)
@@ -119,7 +119,7 @@ def _validate_ports(errors: FieldErrors, ports: Sequence[core.EndpointPort], pat
         port_path = f"{path}[{index}]"
         if port.name or len(ports) > 1:
             errors.check_required(f"{port_path}.name", port.name, names.dns_label)
-        errors.lenient.check_if_set(port_path, port, "appProtocol", names.qualified_name)
+        errors.check_if_set(port_path, port, "appProtocol", names.qualified_name)
         validate_port_number(errors, f"{port_path}.port", port.port)
         errors.one_of(f"{port_path}.protocol", port.protocol, PROTOCOLS, optional=False)
 

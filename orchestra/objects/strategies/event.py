@@ -55,7 +55,7 @@ class EventStrategy(Strategy[core.Event]):
         elif object_namespace not in ("", namespace) and not has_event_time:
             errors.invalid("involvedObject.namespace", object_namespace, "does not match event.namespace")
         if has_event_time:
-            _validate_events_api_fields(errors.lenient, obj)
+            _validate_events_api_fields(errors, obj)
 
     def table_row(self, obj: core.Event, now_ns: int) -> list[str]:
         first = time_since(obj.firstTimestamp if obj.HasField("firstTimestamp") else obj.eventTime, now_ns)

@@ -13,7 +13,7 @@ from orchestra.objects.printers.ages import age
 from orchestra.objects.printers.description import Description
 from orchestra.objects.strategies.service import endpoints_text
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
-from orchestra.objects.validation.addresses import ip_problem, ip_warnings
+from orchestra.objects.validation.addresses import ip_field_problem, ip_problem, ip_warnings
 from orchestra.objects.validation.field_checks import check_not_empty, check_supported, with_paths
 from orchestra.objects.validation.ports import validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
@@ -74,7 +74,7 @@ class IngressStrategy(Strategy[networking.Ingress]):
     ) -> None:
         for path, entry in with_paths("status.loadBalancer.ingress", new.status.loadBalancer.ingress):
             if entry.ip:
-                errors.check(f"{path}.ip", entry.ip, ip_problem)
+                errors.check(f"{path}.ip", entry.ip, ip_field_problem)
             if entry.hostname:
                 errors.check(
                     f"{path}.hostname",

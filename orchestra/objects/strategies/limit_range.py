@@ -70,10 +70,7 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
                     f"{path}.type", item.type, f"must be Container, Pod, {_CLAIM}, or have a domain"
                 )
             errors.unique(f"{path}.type", item.type, seen=types)
-            _validate_quantities(errors, path, item)
-            # `_validate_ordering` must not get a malformed quantity. Such a quantity always causes a
-            # violation that is not lenient.
-            if all(violation.lenient for violation in errors.violations):
+            if _validate_quantities(errors, path, item):
                 _validate_ordering(errors, path, item)
 
     def table_row(self, obj: core.LimitRange, now_ns: int) -> list[str]:
@@ -91,9 +88,11 @@ class LimitRangeStrategy(Strategy[core.LimitRange]):
         out.table(("Type", "Resource", *_FIELD_TITLES.values()), rows)
 
 
-def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
+def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> bool:
+    """Checks the resources of an item. Returns whether all its quantities can be compared."""
     from orchestra.objects.validation.pod.resources import validate_resource_name
 
+    are_comparable = True
     for field in _FIELD_TITLES:
         amounts = getattr(item, field)
         if item.type == "Pod" and amounts and field.startswith("default"):
@@ -102,9 +101,11 @@ def _validate_quantities(errors: FieldErrors, path: str, item: core.LimitRangeIt
             # `validate_resource_name` accepts only the resources of containers, which exclude "storage".
             if name != "storage" or item.type in ("Container", "Pod"):
                 validate_resource_name(errors, name, f"{path}.{field}[{name}]")
-            errors.quantity(f"{path}.{field}[{name}]", quantity.string)
+            if errors.quantity(f"{path}.{field}[{name}]", quantity.string) is None:
+                are_comparable = False
     if item.type == _CLAIM and "storage" not in item.min and "storage" not in item.max:
         errors.required(f"{path}.max", "a minimum or a maximum of storage")
+    return are_comparable
 
 
 def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem) -> None:
@@ -134,11 +135,11 @@ def _validate_ordering(errors: FieldErrors, path: str, item: core.LimitRangeItem
             and ratio.nanos * fields["min"].get(name, ZERO).nanos > fields["max"][name].nanos * NANO
         ):
             why = "must not be greater than max/min"
-            errors.lenient.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), why)
+            errors.invalid(f"{path}.maxLimitRequestRatio[{name}]", str(ratio), why)
     for name, request in fields["defaultRequest"].items():
         if not may_overcommit(name) and fields["default"].get(name, request) != request:
             why = "must be equal to default, since the resource cannot be overcommitted"
-            errors.lenient.invalid(f"{path}.defaultRequest[{name}]", str(request), why)
+            errors.invalid(f"{path}.defaultRequest[{name}]", str(request), why)
 
 
 STRATEGY = LimitRangeStrategy()

@@ -98,9 +98,7 @@ class NamespaceStrategy(Strategy[core.Namespace]):
                 )
             version = obj.metadata.labels.get(f"{key}-version", "latest")
             if not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]*)", version):
-                errors.lenient.invalid(
-                    f"metadata.labels[{key}-version]", version, 'must be "latest" or "v1.x"'
-                )
+                errors.invalid(f"metadata.labels[{key}-version]", version, 'must be "latest" or "v1.x"')
 
     def validate_status_update(self, errors: FieldErrors, new: core.Namespace, old: core.Namespace) -> None:
         is_deleted = new.metadata.HasField("deletionTimestamp")

@@ -13,7 +13,7 @@ from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.printers.labels import selector_text
 from orchestra.objects.printers.network_policies import describe_spec
 from orchestra.objects.strategies.strategy import Strategy
-from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings
+from orchestra.objects.validation.addresses import cidr_field_problem, cidr_warnings
 from orchestra.objects.validation.field_checks import (
     check_not_empty,
     check_supported,
@@ -155,10 +155,10 @@ def _validate_peer(errors: FieldErrors, peer: Any, path: str) -> None:
         return
     if selectors:
         errors.forbidden(path, "may not specify both ipBlock and another peer")
-    if errors.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_problem):
+    if errors.check_required(f"{path}.ipBlock.cidr", peer.ipBlock.cidr, cidr_field_problem):
         block = ip_network(peer.ipBlock.cidr, strict=False)
         for item_path, text in with_paths(f"{path}.ipBlock.except", getattr(peer.ipBlock, "except")):
-            if errors.check(item_path, text, cidr_problem):
+            if errors.check(item_path, text, cidr_field_problem):
                 excluded = ip_network(text, strict=False)
                 if excluded.network_address not in block or excluded.prefixlen <= block.prefixlen:
                     errors.invalid(item_path, text, "must be a strict subset of `cidr`")

@@ -11,7 +11,7 @@ from orchestra.objects.printers.ages import age, time_since
 from orchestra.objects.printers.description import Description, timestamp_text
 from orchestra.objects.quantity import NANO, ZERO, Quantity, parse_quantity
 from orchestra.objects.strategies.strategy import RelatedQuery, Strategy
-from orchestra.objects.validation.addresses import cidr_problem, cidr_warnings, family_of
+from orchestra.objects.validation.addresses import cidr_field_problem, cidr_warnings, family_of
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core, meta
 
@@ -116,10 +116,10 @@ class NodeStrategy(Strategy[core.Node]):
             seen.add(key)
         cidrs = obj.spec.podCIDRs
         for index, cidr in enumerate(cidrs):
-            errors.check(f"spec.podCIDRs[{index}]", cidr, cidr_problem)
+            errors.check(f"spec.podCIDRs[{index}]", cidr, cidr_field_problem)
         if len(set(map(family_of, cidrs))) < len(cidrs):
             why = "may specify no more than one CIDR for each IP family"
-            errors.lenient.invalid("spec.podCIDRs", list(cidrs), why)
+            errors.invalid("spec.podCIDRs", list(cidrs), why)
         _validate_status(errors, obj.status)
 
     def validate_update(self, errors: FieldErrors, new: core.Node, old: core.Node) -> None:
@@ -129,7 +129,7 @@ class NodeStrategy(Strategy[core.Node]):
             change = "modified" if new.spec.providerID else "cleared"
             errors.invalid("spec.providerID", None, f"field cannot be {change} once set")
         if new.spec.externalID != old.spec.externalID:
-            errors.lenient.forbidden("spec.externalID", "may not be updated")
+            errors.forbidden("spec.externalID", "may not be updated")
 
     def validate_status_update(self, errors: FieldErrors, new: core.Node, old: core.Node) -> None:
         _validate_status(errors, new.status)
@@ -208,7 +208,7 @@ def _validate_status(errors: FieldErrors, status: core.NodeStatus) -> None:
             amount = errors.quantity(path, quantity.string)
             # Pods and extended resources are counted in whole units.
             if amount and amount.nanos % NANO and (name == "pods" or "/" in name):
-                errors.lenient.invalid(path, quantity.string, "must be an integer")
+                errors.invalid(path, quantity.string, "must be an integer")
     seen = set[tuple[str, str]]()
     for index, address in enumerate(status.addresses):
         path = f"status.addresses[{index}]"

@@ -166,7 +166,7 @@ class PersistentVolumeStrategy(Strategy[storage.PersistentVolume]):
             )
         if old.spec.volumeAttributesClassName and not new.spec.HasField("volumeAttributesClassName"):
             why = "update from non-nil value to nil is forbidden"
-            errors.lenient.forbidden("spec.volumeAttributesClassName", why)
+            errors.forbidden("spec.volumeAttributesClassName", why)
 
     def warnings(self, obj: storage.PersistentVolume) -> Iterator[Violation]:
         from orchestra.objects.validation.deprecations import (
@@ -234,8 +234,7 @@ def _validate_source(errors: FieldErrors, spec: storage.PersistentVolumeSpec) ->
     from orchestra.objects.validation.volume_sources import validate_source
 
     source = spec.persistentVolumeSource
-    # Orchestra 0.4.0 accepted volumes that fail newer checks. `ran_in_0_4` makes those checks lenient.
-    volume_type = validate_source(errors, source, path="spec", ran_in_0_4=True)
+    volume_type = validate_source(errors, source, path="spec")
     if volume_type == "csi":
         errors.require_fields("spec.csi", source.csi, "volumeHandle")
     if source.HasField("local") and not spec.nodeAffinity.required.nodeSelectorTerms:

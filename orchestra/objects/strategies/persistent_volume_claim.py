@@ -75,7 +75,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
     ) -> None:
         """Keeps volumeName and storageClassName if the update omits them, as the control plane may set them.
 
-        A REST update that omits a non-empty value is rejected by `validate_before_defaults` instead.
+        An update that omits a non-empty value is rejected by `validate_before_defaults` instead.
         """
         for field in ("volumeName", "storageClassName"):
             if old.spec.HasField(field) and not new.spec.HasField(field):
@@ -87,10 +87,6 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         obj: storage.PersistentVolumeClaim,
         old: storage.PersistentVolumeClaim | None,
     ) -> None:
-        """Checks the object as the client sent it.
-
-        The caller passes its `errors.lenient` as `errors`, so these rules reject only REST writes.
-        """
         errors.not_empty_if_set(path="spec", message=obj.spec, field="volumeMode")
         for field in ("volumeName", "storageClassName"):
             if old is not None and getattr(old.spec, field) and not obj.spec.HasField(field):
@@ -148,7 +144,7 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         old_class = old.metadata.annotations.get(CLASS_ANNOTATION, "")
         # The deprecated annotation may only be removed, and only if storageClassName takes over its value.
         if new_class != old_class and (new_class or new.spec.storageClassName != old_class):
-            errors.lenient.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", new_class)
+            errors.immutable(f"metadata.annotations[{CLASS_ANNOTATION}]", new_class)
         new_bytes = storage_bytes(new.spec.resources.requests)
         old_bytes = storage_bytes(old.spec.resources.requests)
         if new_bytes < old_bytes and new_bytes <= storage_bytes(old.status.capacity):
@@ -157,16 +153,16 @@ class PersistentVolumeClaimStrategy(Strategy[storage.PersistentVolumeClaim]):
         if has_lost_class and old.status.HasField("currentVolumeAttributesClassName"):
             value = "empty string" if new.spec.HasField("volumeAttributesClassName") else "nil"
             why = f"update to {value} is forbidden when status.currentVolumeAttributesClassName is not nil"
-            errors.lenient.forbidden("spec.volumeAttributesClassName", why)
+            errors.forbidden("spec.volumeAttributesClassName", why)
 
     def validate_status_update(
         self, errors: FieldErrors, new: storage.PersistentVolumeClaim, old: storage.PersistentVolumeClaim
     ) -> None:
         for field in ("capacity", "allocatedResources"):
             for name, quantity in sorted(getattr(new.status, field).items()):
-                errors.lenient.quantity(f"status.{field}[{name}]", quantity.string)
+                errors.quantity(f"status.{field}[{name}]", quantity.string)
         for _, state in sorted(new.status.allocatedResourceStatuses.items()):
-            errors.lenient.one_of("status.allocatedResourceStatuses", state, _RESIZE_STATES)
+            errors.one_of("status.allocatedResourceStatuses", state, _RESIZE_STATES)
 
     def warnings(self, obj: storage.PersistentVolumeClaim) -> Iterator[Violation]:
         from orchestra.objects.validation.pod.warnings import fractional_byte_warnings

@@ -129,14 +129,8 @@ class PodStrategy(Strategy[core.Pod]):
         # change the annotation CONFINED.
         if is_confined(old):
             new.metadata.annotations[CONFINED] = old.metadata.annotations[CONFINED]
-        if new.spec != old.spec:
-            for field in ("containers", "initContainers"):
-                for container, stored in zip(
-                    getattr(new.spec, field), getattr(old.spec, field), strict=False
-                ):
-                    _keep_resize_policy(container, stored)
-            if old.spec.HasField("resources"):
-                _keep_pod_level_resources(new.spec, old.spec)
+        if new.spec != old.spec and old.spec.HasField("resources"):
+            _keep_pod_level_resources(new.spec, old.spec)
 
     def prepare_status_update(self, new: core.Pod, old: core.Pod) -> None:
         if old.status.qosClass:
@@ -172,14 +166,6 @@ class PodStrategy(Strategy[core.Pod]):
                 errors.not_empty_if_set(
                     path, volume.volumeSource.ephemeral.volumeClaimTemplate.spec, "volumeMode"
                 )
-        # The REST API rejects an update that omits any of a container's stored resize policies. The gRPC API
-        # only warns, and `_keep_resize_policy` then restores omitted defaults.
-        stored = old.spec.containers if old is not None else ()
-        for index, (container, known) in enumerate(zip(obj.spec.containers, stored, strict=False)):
-            if len(container.resizePolicy) < len(known.resizePolicy):
-                why = "pod updates may not change fields such as this one: repeat the stored policies"
-                path = f"spec.containers[{index}].resizePolicy"
-                errors.with_kubernetes_path(path, kubernetes_path="spec").forbidden(path, why)
 
     def validate(self, errors: "FieldErrors", obj: core.Pod) -> None:
         from orchestra.objects.validation.pod.spec import validate_pod
@@ -190,9 +176,7 @@ class PodStrategy(Strategy[core.Pod]):
         if obj.spec.ephemeralContainers:
             errors.forbidden("spec.ephemeralContainers", "cannot be set on create")
         if obj.spec.nodeName and obj.spec.schedulingGates:
-            errors.lenient.forbidden(
-                "spec.nodeName", "cannot be set until all schedulingGates have been cleared"
-            )
+            errors.forbidden("spec.nodeName", "cannot be set until all schedulingGates have been cleared")
 
     def validate_update(self, errors: "FieldErrors", new: core.Pod, old: core.Pod) -> None:
         from orchestra.objects.validation.pod.updates import validate_pod_update
@@ -216,10 +200,6 @@ class PodStrategy(Strategy[core.Pod]):
     def status_warnings(self, obj: core.Pod) -> "Iterable[Violation]":
         from orchestra.objects.validation.addresses import ip_warnings
 
-        if obj.spec.nodeName and obj.status.nominatedNodeName:
-            yield Violation(
-                "status.nominatedNodeName", "may not be set on pods that are already bound to a node"
-            )
         for field in ("podIPs", "hostIPs"):
             for index, address in enumerate(getattr(obj.status, field)):
                 yield from ip_warnings(address.ip, f"status.{field}[{index}].ip")
@@ -294,20 +274,6 @@ class PodStrategy(Strategy[core.Pod]):
         out.values("Tolerations", toleration_texts(spec.tolerations))
 
 
-def _keep_resize_policy(new: core.Container, old: core.Container) -> None:
-    """Restores the default resize policies that an update omits.
-
-    Orchestra 0.4.0 appended a default policy, NotRequired, for each resource that had none. So a pod that it
-    stored has more entries than its manifest, and applying that manifest again must not count as a change.
-    """
-    count = len(new.resizePolicy)
-    added = old.resizePolicy[count:]
-    if new.resizePolicy[:] == old.resizePolicy[:count] and all(
-        policy.restartPolicy == "NotRequired" for policy in added
-    ):
-        new.resizePolicy.extend(added)
-
-
 def _keep_pod_level_resources(new: core.PodSpec, old: core.PodSpec) -> None:
     """Restores pod-level resources that an update omits altogether, or whose defaults it omits."""
     from orchestra.objects.defaults import set_pod_level_defaults
@@ -321,7 +287,7 @@ def _keep_pod_level_resources(new: core.PodSpec, old: core.PodSpec) -> None:
     set_pod_level_defaults(complete)
     for section in ("requests", "limits"):
         for name, quantity in getattr(complete.resources, section).items():
-            # Releases up to 0.6.0 stored fewer defaults.
+            # A default that the stored pod lacks would count as a change.
             if name in getattr(old.resources, section):
                 getattr(new.resources, section)[name].CopyFrom(quantity)
 

@@ -82,7 +82,7 @@ class PodDisruptionBudgetStrategy(Strategy[policy.PodDisruptionBudget]):
         for field in _COUNT_TITLES:
             errors.at_least(f"status.{field}", getattr(new.status, field), minimum=0)
         if new.status.conditions != old.status.conditions:
-            validate_conditions(errors.lenient, new.status.conditions, "status.conditions")
+            validate_conditions(errors, new.status.conditions, "status.conditions")
 
     def table_row(self, obj: policy.PodDisruptionBudget, now_ns: int) -> list[str]:
         bounds = _bounds(obj)

@@ -94,21 +94,21 @@ class ResourceClaimStrategy(Strategy[resource.ResourceClaim]):
             each.uid for each in old.status.reservedFor
         }:
             why = "new entries may not be added while `deletionTimestamp` is set"
-            errors.lenient.forbidden("status.reservedFor", why)
+            errors.forbidden("status.reservedFor", why)
         was_allocated = old.status.HasField("allocation")
         is_allocated = status.HasField("allocation")
         if was_allocated and is_allocated and status.allocation != old.status.allocation:
             errors.immutable("status.allocation", status.allocation)
         if is_allocated and not was_allocated:
-            validate_allocation(errors.lenient, new)
+            validate_allocation(errors, new)
         allocated = _allocated_devices(new)
         reported = set[str]()
         for index, device in enumerate(status.devices):
             path = f"status.devices[{index}]"
             if _device_of(device) not in allocated:
                 errors.invalid(path, device.device, "must be an allocated device in the claim")
-            errors.lenient.unique(path, "/".join((*_device_of(device), device.shareID)).rstrip("/"), reported)
-            validate_device_status(errors.lenient, device, path)
+            errors.unique(path, "/".join((*_device_of(device), device.shareID)).rstrip("/"), reported)
+            validate_device_status(errors, device, path)
 
     def table_row(self, obj: resource.ResourceClaim, now_ns: int) -> list[str]:
         is_deleted = obj.metadata.HasField("deletionTimestamp")

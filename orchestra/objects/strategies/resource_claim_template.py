@@ -34,8 +34,7 @@ class ResourceClaimTemplateStrategy(Strategy[resource.ResourceClaimTemplate]):
         from orchestra.objects.validation.devices import validate_claim_spec
         from orchestra.objects.validation.metadata import validate_template_metadata
 
-        # Orchestra 0.4.0 accepted invalid metadata here.
-        validate_template_metadata(errors.lenient, obj.spec.metadata, "spec.metadata")
+        validate_template_metadata(errors, obj.spec.metadata, "spec.metadata")
         validate_claim_spec(errors, obj.spec.spec, "spec.spec")
 
     def validate_create(self, errors: FieldErrors, obj: resource.ResourceClaimTemplate) -> None:

@@ -73,6 +73,7 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
         return slice_warnings(obj.spec)
 
     def validate(self, errors: FieldErrors, obj: resource.ResourceSlice) -> None:
+        from orchestra.objects.validation.device_features import validate_device_features
         from orchestra.objects.validation.devices import validate_device, validate_driver, validate_taint
         from orchestra.objects.validation.pod.affinity import validate_node_selector
 
@@ -101,8 +102,8 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             validate_node_selector(errors, spec.nodeSelector, "spec.nodeSelector")
             if (count := len(spec.nodeSelector.nodeSelectorTerms)) > 1:
                 why = "must have exactly one node selector term"
-                errors.lenient.invalid("spec.nodeSelector.nodeSelectorTerms", count, why)
-        errors.lenient.check_if_set("spec", spec, "nodeName", names.dns_subdomain)
+                errors.invalid("spec.nodeSelector.nodeSelectorTerms", count, why)
+        errors.check_if_set("spec", spec, "nodeName", names.dns_subdomain)
         if len(spec.devices) > _DEVICES_MAX:
             errors.too_many("spec.devices", len(spec.devices), _DEVICES_MAX)
         seen = set[str]()
@@ -110,10 +111,11 @@ class ResourceSliceStrategy(Strategy[resource.ResourceSlice]):
             path = f"spec.devices[{index}]"
             if errors.check(f"{path}.name", device.name, names.dns_label):
                 errors.unique(f"{path}.name", device.name, seen)
-            validate_device(errors.lenient, device, path)
-            _validate_device_nodes(errors.lenient, device, path, is_per_device=spec.perDeviceNodeSelection)
+            validate_device(errors, device, path)
+            _validate_device_nodes(errors, device, path, is_per_device=spec.perDeviceNodeSelection)
             for number, taint in enumerate(device.taints):
                 validate_taint(errors, taint, f"{path}.taints[{number}]")
+        validate_device_features(errors, spec)
 
     def validate_update(
         self, errors: FieldErrors, new: resource.ResourceSlice, old: resource.ResourceSlice

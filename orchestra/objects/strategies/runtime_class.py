@@ -57,7 +57,7 @@ class RuntimeClassStrategy(Strategy[node.RuntimeClass]):
         seen = set[tuple[str, ...]]()
         for index, each in enumerate(obj.scheduling.tolerations):
             identity = (each.key, each.operator, each.value, each.effect)
-            errors.lenient.unique(f"scheduling.tolerations[{index}]", identity, seen)
+            errors.unique(f"scheduling.tolerations[{index}]", identity, seen)
 
     def validate_update(self, errors: FieldErrors, new: node.RuntimeClass, old: node.RuntimeClass) -> None:
         if new.handler != old.handler:

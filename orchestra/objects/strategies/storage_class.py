@@ -74,7 +74,7 @@ class StorageClassStrategy(Strategy[storage.StorageClass]):
         _validate_topologies(errors, obj)
 
     def validate_create(self, errors: FieldErrors, obj: storage.StorageClass) -> None:
-        # Parameters are immutable, and earlier releases stored classes without checking these.
+        # Parameters are immutable, so an update need not check them.
         if obj.provisioner == PROVISIONER and obj.parameters:
             _validate_replication(errors, obj.parameters)
 
@@ -165,12 +165,12 @@ def _validate_topologies(errors: FieldErrors, obj: storage.StorageClass) -> None
             seen_values = set[str]()
             errors.check(f"{path}.key", expression.key, names.qualified_name)
             errors.require_fields(path, expression, "values")
-            errors.lenient.unique(f"{path}.key", expression.key, seen_keys)
+            errors.unique(f"{path}.key", expression.key, seen_keys)
             for value_index, value in enumerate(expression.values):
-                errors.lenient.unique(f"{path}.values[{value_index}]", value, seen_values)
+                errors.unique(f"{path}.values[{value_index}]", value, seen_values)
         canonical_term = frozenset((each.key, frozenset(each.values)) for each in term.matchLabelExpressions)
         if canonical_term in terms:
-            errors.lenient.duplicate(term_path, term)
+            errors.duplicate(term_path, term)
         terms.add(canonical_term)
 
 

@@ -4,10 +4,6 @@ Each kind's module in this package derives a class from `Strategy` and overrides
 kind. One class covers what Kubernetes spreads over a registry strategy, a table printer and a kubectl
 describer. `orchestra.objects.generic` calls the hooks during writes, and the command line calls those for
 `get` and `describe`.
-
-A *strict* write follows Kubernetes' rules exactly. Writes through the REST API are always strict. A write
-through Orchestra's own gRPC API is strict only if it writes a custom resource. The others keep the more
-tolerant behavior of Orchestra 0.4.0, so that existing programs continue to work.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -47,7 +43,7 @@ class Subresource(Generic[ObjectT]):
 
     # Whether a change of the spec through the subresource increments metadata.generation.
     changes_generation = True
-    # The fields of `metadata` that a strict write of the subresource also updates.
+    # The fields of `metadata` that a REST write of the subresource also updates.
     writable_metadata: tuple[str, ...] = ()
 
     def copy(self, target: ObjectT, source: ObjectT) -> None:
@@ -77,8 +73,7 @@ class Strategy(Generic[ObjectT]):
     # Whether objects of the kind expire and are deleted automatically, as Events are.
     has_time_to_live = False
 
-    # The next five attributes apply only to strict writes.
-    # The fields of `metadata` that a write of the `status` subresource also updates.
+    # The fields of `metadata` that a REST write of the `status` subresource also updates.
     metadata_writable_via_status: tuple[str, ...] = CLIENT_METADATA_FIELDS
     # The most values (strings, numbers, lists, ...) in the JSON of an object or a patch. This bounds the CPU
     # time of a write.
@@ -136,9 +131,8 @@ class Strategy(Generic[ObjectT]):
     def validate_before_defaults(self, errors: "FieldErrors", obj: ObjectT, old: ObjectT | None) -> None:
         """Checks the object as the client sent it, for mistakes that defaulting would hide.
 
-        An example is an explicit "" in a field where `set_defaults` would replace it. Kubernetes rejects
-        that, and so does a strict write; other writes get a warning. `old` is the stored object, or None in
-        a create.
+        An example is an explicit "" in a field where `set_defaults` would replace it. `old` is the
+        stored object, or None in a create.
         """
 
     def validate(self, errors: "FieldErrors", obj: ObjectT) -> None:

@@ -44,8 +44,10 @@ class WebhooksStrategy(Strategy[_ConfigurationT]):
                 errors.unique(f"{path}.name", hook.name, seen)
         webhooks.validate_expressions(errors, obj)
 
+    def validate_create(self, errors: FieldErrors, obj: _ConfigurationT) -> None:
+        webhooks.validate_name(errors, obj.metadata.name)
+
     def warnings(self, obj: _ConfigurationT) -> Iterator[Violation]:
-        yield from webhooks.name_warnings(obj)
         hooks: Sequence[WebhookLike] = obj.webhooks
         for path, hook in with_paths("webhooks", hooks):
             yield from webhooks.rule_warnings(hook, path)

@@ -1,9 +1,6 @@
 """Checks the syntax of IP addresses and CIDR blocks.
 
 Each function `*_problem` returns Kubernetes' error message, or None if the text is valid.
-
-Kubernetes also rejects IPv4-mapped IPv6 addresses, and CIDR blocks with host bits. Earlier releases of
-Orchestra accepted them, so they only get a warning from `ip_warnings` or `cidr_warnings`.
 """
 
 import re
@@ -30,12 +27,22 @@ def ip_problem(text: str) -> str | None:
     return None if _ip_version(text) else "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"
 
 
+def ip_field_problem(text: str) -> str | None:
+    """Checks an address in an object. Programs disagree about the family of `::ffff:192.0.2.1`."""
+    problem = ip_problem(text)
+    if problem is None and ":" in text and IPv6Address(text).ipv4_mapped is not None:
+        return "must not be an IPv4-mapped IPv6 address"
+    return problem
+
+
 def ipv4_problem(text: str) -> str | None:
     return None if _ip_version(text) == 4 else "must be a valid IPv4 address, (e.g. 10.9.8.7)"
 
 
 def ipv6_problem(text: str) -> str | None:
-    return None if _ip_version(text) == 6 else "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
+    if _ip_version(text) != 6:
+        return "must be a valid IPv6 address, (e.g. 2001:db8::ffff)"
+    return ip_field_problem(text)
 
 
 def is_plain_ipv4_endpoint(text: str) -> bool:
@@ -83,8 +90,22 @@ def cidr_problem(text: str) -> str | None:
     return "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)"
 
 
+def cidr_field_problem(text: str) -> str | None:
+    """Checks a CIDR block in an object. `192.0.2.5/24` could mean either the block or the one address."""
+    if (problem := cidr_problem(text)) is not None:
+        return problem
+    interface = ip_interface(text)
+    if text.rpartition("/")[2] != str(interface.network.prefixlen):
+        return "must not have leading 0s in IP or prefix length"
+    if getattr(interface.ip, "ipv4_mapped", None) is not None:
+        return "must not have an IPv4-mapped IPv6 address"
+    if interface.ip != interface.network.network_address:
+        return "must not have bits set beyond the prefix length"
+    return None
+
+
 def ip_warnings(text: str, path: str) -> Iterator[Violation]:
-    """Warns of a valid address that is not in its canonical form."""
+    """Warns of an address that is not in its canonical form. An IPv4-mapped one may be stored already."""
     if ":" not in text or ip_problem(text):
         return
     address = IPv6Address(text)
@@ -95,7 +116,7 @@ def ip_warnings(text: str, path: str) -> Iterator[Violation]:
 
 
 def cidr_warnings(text: str, path: str) -> Iterator[Violation]:
-    """Warns of a valid CIDR block that has host bits set, or is not in its canonical form."""
+    """Warns of a CIDR block that is not in its canonical form. One with host bits may be stored already."""
     if cidr_problem(text):
         return
     interface = ip_interface(text)

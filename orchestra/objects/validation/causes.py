@@ -8,7 +8,7 @@ version" of a violation: the same error with Kubernetes' path and reason.
 A validation rule states both paths where it creates the violation (`FieldErrors.with_kubernetes_path`).
 """
 
-from orchestra.base.errors import LenientViolation, Violation
+from orchestra.base.errors import Violation
 
 
 class CombinatorViolation(Violation):
@@ -31,33 +31,23 @@ class _DualViolation(Violation):
     in_kubernetes: Violation | None = None
 
 
-class _LenientDualViolation(LenientViolation):
-    """The same as _DualViolation, for a violation that is `lenient`."""
-
-    in_kubernetes: Violation | None = None
-
-
 def with_kubernetes_version(violation: Violation, in_kubernetes: Violation) -> Violation:
     """Returns a violation that equals `violation`, and that also carries Kubernetes' version."""
     if in_kubernetes == violation:
         return violation
-    dual: _DualViolation | _LenientDualViolation
-    dual = _LenientDualViolation(*violation) if violation.lenient else _DualViolation(*violation)
+    dual = _DualViolation(*violation)
     dual.in_kubernetes = in_kubernetes
     return dual
 
 
 def _kubernetes_version(violation: Violation) -> Violation:
-    if isinstance(violation, (_DualViolation, _LenientDualViolation)):
+    if isinstance(violation, _DualViolation):
         return violation.in_kubernetes or violation
     return violation
 
 
 def with_path_prefix(prefix: str, violation: Violation) -> Violation:
-    """Puts `prefix` before Orchestra's path and Kubernetes' path.
-
-    The result is never lenient, even if `violation` is, so it always rejects the write.
-    """
+    """Puts `prefix` before Orchestra's path and Kubernetes' path."""
     if isinstance(violation, CombinatorViolation):
         return violation._replace(path=prefix + violation.path)
     path, message, reason = _kubernetes_version(violation)

@@ -1,7 +1,4 @@
-"""Kubernetes' rules for the counters, request policies and binding conditions in a ResourceSlice.
-
-Orchestra 0.6.0 did not check these, so a violation is only a warning. The allocator copes with any values.
-"""
+"""Kubernetes' rules for the counters, request policies and binding conditions in a ResourceSlice."""
 
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
@@ -24,9 +21,7 @@ _CONDITIONS_MAX: Final = 4
 _VALID_VALUES_MAX: Final = 10
 
 
-def slice_warnings(spec: resource.ResourceSliceSpec) -> list[Violation]:
-    """Returns what Kubernetes would refuse or warn of, and the alpha features that Orchestra lacks."""
-    errors = FieldErrors()
+def validate_device_features(errors: FieldErrors, spec: resource.ResourceSliceSpec) -> None:
     if spec.sharedCounters and spec.devices:
         errors.invalid("spec", "", "only one of `sharedCounters` or `devices` is allowed")
     if any(device.taints or device.consumesCounters for device in spec.devices):
@@ -39,7 +34,11 @@ def slice_warnings(spec: resource.ResourceSliceSpec) -> list[Violation]:
         _check_counters(errors, counter_set.counters, f"{path}.counters")
     for path, device in with_paths("spec.devices", spec.devices):
         _check_device(errors, device, path)
-    warnings = errors.violations
+
+
+def slice_warnings(spec: resource.ResourceSliceSpec) -> list[Violation]:
+    """Returns Kubernetes' warnings, and those about the alpha features that Orchestra lacks."""
+    warnings = []
     if spec.driver != spec.driver.lower():
         why = f'driver names should be lowercase; "{spec.driver}" contains uppercase characters'
         warnings.append(Violation("spec.driver", why))

@@ -52,7 +52,7 @@ def validate_claim_spec(errors: FieldErrors, spec: resource.ResourceClaimSpec, p
     if len(devices.requests) > _REQUESTS_MAX:
         errors.too_many(f"{devices_path}.requests", len(devices.requests), _REQUESTS_MAX)
     for field in ("constraints", "config"):
-        errors.lenient.max_items(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
+        errors.max_items(f"{devices_path}.{field}", len(getattr(devices, field)), _REQUESTS_MAX)
     # The names that constraints and configurations may refer to.
     request_names = set[str]()
     for index, request in enumerate(devices.requests):
@@ -67,7 +67,7 @@ def validate_claim_spec(errors: FieldErrors, spec: resource.ResourceClaimSpec, p
         if constraint.HasField("matchAttribute") == constraint.HasField("distinctAttribute"):
             errors.required(item_path, 'exactly one of "matchAttribute" or "distinctAttribute" is required')
         for field in ("matchAttribute", "distinctAttribute"):
-            errors.lenient.check_if_set(item_path, constraint, field, _qualified_attribute_name_problem)
+            errors.check_if_set(item_path, constraint, field, _qualified_attribute_name_problem)
     for index, config in enumerate(devices.config):
         item_path = f"{devices_path}.config[{index}]"
         _validate_request_references(errors, config.requests, request_names, item_path)
@@ -80,7 +80,7 @@ def _validate_request_references(
     """Checks that a constraint or a configuration refers only to requests of its claim, and once to each."""
     seen = set[str]()
     for index, name in enumerate(requests):
-        errors.lenient.unique(f"{path}.requests[{index}]", name, seen)
+        errors.unique(f"{path}.requests[{index}]", name, seen)
         if name not in request_names:
             errors.invalid(f"{path}.requests[{index}]", name, _UNKNOWN_REQUEST_ERROR)
 
@@ -107,7 +107,7 @@ def _validate_device_selection(
 ) -> None:
     errors.check_required(f"{path}.deviceClassName", request.deviceClassName, names.dns_subdomain)
     validate_selectors(errors, request.selectors, f"{path}.selectors")
-    _validate_tolerations(errors.lenient, request.tolerations, f"{path}.tolerations")
+    _validate_tolerations(errors, request.tolerations, f"{path}.tolerations")
     if not errors.one_of(
         f"{path}.allocationMode", request.allocationMode, ("All", "ExactCount"), optional=False
     ):
@@ -164,14 +164,14 @@ def compile_selectors(
     from orchestra.objects.devices.selectors import EXPRESSIONS_MAX, compile_selector
 
     if len(set(expressions.values())) > EXPRESSIONS_MAX:
-        errors.lenient.forbidden("spec", f"may have at most {EXPRESSIONS_MAX} different CEL expressions")
+        errors.forbidden("spec", f"may have at most {EXPRESSIONS_MAX} different CEL expressions")
         return
     for path, expression in expressions.items():
         program = compile_selector(expression)
         if isinstance(program, str):
-            errors.lenient.invalid(path, expression, program)
+            errors.invalid(path, expression, program)
         elif program.estimated_cost > CALL_COST_MAX:
-            errors.lenient.forbidden(path, "too complex, exceeds cost limit")
+            errors.forbidden(path, "too complex, exceeds cost limit")
 
 
 def validate_selectors(errors: FieldErrors, selectors: Sequence[resource.DeviceSelector], path: str) -> None:
@@ -195,7 +195,7 @@ def validate_configuration(errors: FieldErrors, config: resource.DeviceConfigura
     if not config.opaque.HasField("parameters"):
         errors.required(f"{path}.opaque.parameters")
     else:
-        _validate_json_object(errors.lenient, config.opaque.parameters, f"{path}.opaque.parameters")
+        _validate_json_object(errors, config.opaque.parameters, f"{path}.opaque.parameters")
 
 
 def _validate_json_object(errors: FieldErrors, data: meta.RawExtension, path: str) -> None:

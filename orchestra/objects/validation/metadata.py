@@ -122,7 +122,7 @@ def validate_owner_references(errors: FieldErrors, metadata: meta.ObjectMeta, pa
             if not getattr(owner, field):
                 errors.required(f"{item_path}.{field}", "must not be empty")
         if (owner.apiVersion, owner.kind) == ("v1", "Event"):
-            errors.lenient.invalid(item_path, owner.name, "an Event is disallowed from being an owner")
+            errors.invalid(item_path, owner.name, "an Event is disallowed from being an owner")
         if owner.apiVersion.count("/") > 1:
             errors.invalid(
                 f"{item_path}.apiVersion", owner.apiVersion, "must be <group>/<version> or <version>"

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 from typing import Final
 
 from orchestra.objects import names
-from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
+from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_field_problem, ip_problem
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
 
@@ -107,7 +107,7 @@ def _invalid_address(errors: FieldErrors, index: int, address: str, detail: str)
 def _validate_cluster_ips(errors: FieldErrors, addresses: list[str], families: list[str]) -> None:
     seen = set[str]()
     for index, address in enumerate(addresses):
-        problem = ip_problem(address)
+        problem = ip_field_problem(address)
         if problem is not None:
             _invalid_address(errors, index, address, problem)
             continue

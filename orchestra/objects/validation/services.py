@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from orchestra.base.errors import Violation
 from orchestra.objects import names
 from orchestra.objects.validation.addresses import (
-    cidr_problem,
+    cidr_field_problem,
     cidr_warnings,
     endpoint_problem,
+    ip_field_problem,
     ip_problem,
     ip_warnings,
 )
@@ -59,13 +60,11 @@ def validate_service(errors: FieldErrors, service: core.Service) -> None:
     errors.one_of("spec.externalTrafficPolicy", spec.externalTrafficPolicy, _TRAFFIC_POLICIES)
     if spec.externalTrafficPolicy and not is_external(spec):
         why = "may only be set for externally-accessible services (type NodePort or LoadBalancer)"
-        # Release 0.4.0 accepted this for an ExternalName Service with externalIPs.
-        policy_errors = errors.lenient if spec.externalIPs else errors
-        policy_errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
+        errors.invalid("spec.externalTrafficPolicy", spec.externalTrafficPolicy, why)
     for index, address in enumerate(spec.externalIPs):
-        if errors.check(f"spec.externalIPs[{index}]", address, ip_problem):
-            errors.lenient.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
-    _validate_annotations(errors.lenient, service)
+        if errors.check(f"spec.externalIPs[{index}]", address, ip_field_problem):
+            errors.check(f"spec.externalIPs[{index}]", address, endpoint_problem)
+    _validate_annotations(errors, service)
 
 
 def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None:
@@ -73,7 +72,7 @@ def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None
     # Kubernetes capitalizes this field in its error paths, so do the same for REST clients.
     errors = errors.with_kubernetes_path("spec.loadBalancerSourceRanges", "spec.LoadBalancerSourceRanges")
     for index, block in enumerate(spec.loadBalancerSourceRanges):
-        errors.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_problem)
+        errors.check(f"spec.loadBalancerSourceRanges[{index}]", block.strip(), cidr_field_problem)
     if spec.type != "LoadBalancer":
         for field, _ in spec.ListFields():
             if field.name in (
@@ -81,7 +80,7 @@ def _validate_load_balancer(errors: FieldErrors, spec: core.ServiceSpec) -> None
                 "loadBalancerSourceRanges",
                 "allocateLoadBalancerNodePorts",
             ):
-                errors.lenient.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
+                errors.forbidden(f"spec.{field.name}", _ONLY_LOAD_BALANCER)
     path = "spec.healthCheckNodePort"
     number = spec.healthCheckNodePort
     if number and not has_health_check(spec):
@@ -105,7 +104,7 @@ def _validate_annotations(errors: FieldErrors, service: core.Service) -> None:
             errors.forbidden(path, _ONLY_LOAD_BALANCER)
         if text:
             for block in text.split(","):
-                errors.check(path, block.strip(), cidr_problem)
+                errors.check(path, block.strip(), cidr_field_problem)
 
 
 def _validate_session_affinity(errors: FieldErrors, spec: core.ServiceSpec) -> None:
@@ -135,7 +134,7 @@ def _validate_ports(errors: FieldErrors, spec: core.ServiceSpec) -> None:
         validate_port_number(errors, f"{path}.port", port.port)
         errors.one_of(f"{path}.protocol", port.protocol, PROTOCOLS, optional=False)
         validate_port_reference(errors, port.targetPort, f"{path}.targetPort")
-        errors.lenient.check_if_set(path, port, "appProtocol", names.qualified_name)
+        errors.check_if_set(path, port, "appProtocol", names.qualified_name)
         key = (port.port, port.protocol)
         if key in seen_ports:
             errors.duplicate(path, f"{port.port}/{port.protocol}")
@@ -167,22 +166,20 @@ def validate_service_status(errors: FieldErrors, new: core.Service, old: core.Se
     ingress_points = new.status.loadBalancer.ingress
     path = "status.loadBalancer.ingress"
     if ingress_points and new.spec.type != "LoadBalancer":
-        errors.lenient.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
+        errors.forbidden(path, "may only be used when `spec.type` is 'LoadBalancer'")
     for index, ingress in enumerate(ingress_points):
         item_path = f"{path}[{index}]"
         if ingress in old.status.loadBalancer.ingress:
             continue
         if ingress.ip:
-            errors.check(f"{item_path}.ip", ingress.ip, ip_problem)
-            errors.lenient.one_of_if_set(item_path, ingress, "ipMode", ("Proxy", "VIP"))
+            errors.check(f"{item_path}.ip", ingress.ip, ip_field_problem)
+            errors.one_of_if_set(item_path, ingress, "ipMode", ("Proxy", "VIP"))
         elif ingress.HasField("ipMode"):
-            errors.lenient.forbidden(f"{item_path}.ipMode", "may not be specified when `ip` is not set")
+            errors.forbidden(f"{item_path}.ipMode", "may not be specified when `ip` is not set")
         if ingress.hostname and not ip_problem(ingress.hostname):
-            errors.lenient.invalid(
-                f"{item_path}.hostname", ingress.hostname, "must be a DNS name, not an IP address"
-            )
+            errors.invalid(f"{item_path}.hostname", ingress.hostname, "must be a DNS name, not an IP address")
         elif ingress.hostname:
-            errors.lenient.check(f"{item_path}.hostname", ingress.hostname, names.dns_subdomain)
+            errors.check(f"{item_path}.hostname", ingress.hostname, names.dns_subdomain)
 
 
 def service_warnings(service: core.Service) -> Iterator[Violation]:

@@ -29,7 +29,7 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
         errors.required(f"{path}.resources[storage]")
     else:
         validate_positive(errors, f"{path}.resources[storage]", spec.resources.requests["storage"].string)
-    _validate_other_amounts(errors.lenient, spec.resources, f"{path}.resources")
+    _validate_other_amounts(errors, spec.resources, f"{path}.resources")
     validate_class_name(errors, f"{path}.storageClassName", spec.storageClassName)
     validate_class_name(errors, f"{path}.volumeAttributesClassName", spec.volumeAttributesClassName)
     errors.one_of_if_set(path, spec, "volumeMode", VOLUME_MODES)
@@ -40,7 +40,7 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
         item_path = f"{path}.{field}"
         errors.require_fields(item_path, source, "name", "kind")
         if source.apiGroup:
-            errors.lenient.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
+            errors.check(f"{item_path}.apiGroup", source.apiGroup, names.dns_subdomain)
         if not source.apiGroup and source.kind != "PersistentVolumeClaim":
             errors.invalid(
                 item_path,
@@ -53,7 +53,7 @@ def validate_claim_spec(errors: FieldErrors, spec: core.PersistentVolumeClaimSpe
         getattr(source, field) == getattr(reference, field) for field in ("apiGroup", "kind", "name")
     )
     if source.name and reference.name and not is_same:
-        errors.lenient.invalid(path, source, "dataSource must match dataSourceRef")
+        errors.invalid(path, source, "dataSource must match dataSourceRef")
 
 
 def validate_access_modes(errors: FieldErrors, modes: Sequence[str], path: str, detail: str) -> None:

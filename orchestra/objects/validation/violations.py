@@ -2,11 +2,6 @@
 
 Every validation rule takes a `FieldErrors` and the path of the field that it checks, such as
 `spec.containers[0].image`, and adds a violation for each mistake.
-
-Some violations are *lenient*: Kubernetes rejects the object, but the earlier release Orchestra 0.4.0 accepted
-and ran it. So that existing manifests keep working, they are only warnings when a built-in kind is written by
-a controller or through Orchestra's own gRPC API. They are errors when a client writes through the Kubernetes
-REST API, or writes a custom resource through either API.
 """
 
 import json
@@ -15,7 +10,7 @@ from typing import Final, TypeVar
 
 from google.protobuf.message import Message
 
-from orchestra.base.errors import LenientViolation, Violation
+from orchestra.base.errors import Violation
 from orchestra.objects.quantity import Quantity, parse_quantity
 from orchestra.objects.validation.causes import with_kubernetes_version, with_path_prefix
 
@@ -74,12 +69,11 @@ class FieldErrors:
     """The violations of one object, at most VIOLATIONS_MAX. The counterpart of Kubernetes' field.ErrorList.
 
     The methods from `required` to `too_many` always add a violation. Those from `check` on add one only if
-    the value is bad. `lenient` and the methods `with_kubernetes_*` return a view: another FieldErrors, which
-    adds to the same list, but makes its violations lenient, or gives them Kubernetes' path or reason.
+    the value is bad. The methods `with_kubernetes_*` return a view: another FieldErrors, which adds to the
+    same list, but gives its violations Kubernetes' path or reason.
     """
 
-    # The next three attributes are defaults, which a view overrides on its own instance.
-    _violation_class: type[Violation] = Violation
+    # The next two attributes are defaults, which a view overrides on its own instance.
     # Replacements of path prefixes, as (Orchestra's path, Kubernetes' path), from the newest to the oldest.
     # `_add` applies them in this order.
     _kubernetes_paths: tuple[tuple[str, str], ...] = ()
@@ -95,16 +89,8 @@ class FieldErrors:
     def _view(self) -> "FieldErrors":
         view = FieldErrors(compiles=self.compiles)
         view.violations = self.violations
-        view._violation_class = self._violation_class
         view._kubernetes_paths = self._kubernetes_paths
         view._kubernetes_reason = self._kubernetes_reason
-        return view
-
-    @property
-    def lenient(self) -> "FieldErrors":
-        """A view whose violations are lenient (see the module's docstring)."""
-        view = self._view()
-        view._violation_class = LenientViolation
         return view
 
     def with_kubernetes_path(self, path: str, kubernetes_path: str) -> "FieldErrors":
@@ -124,7 +110,7 @@ class FieldErrors:
         return view
 
     def _add(self, path: str, reason: str, detail: str) -> None:
-        violation = self._violation_class(path, _message(reason, detail), reason)
+        violation = Violation(path, _message(reason, detail), reason)
         for own_path, kubernetes_path in self._kubernetes_paths:
             if path.startswith(own_path):
                 path = kubernetes_path + path.removeprefix(own_path)
@@ -138,9 +124,6 @@ class FieldErrors:
     def _append(self, violation: Violation) -> None:
         if len(self.violations) < VIOLATIONS_MAX:
             self.violations.append(violation)
-        elif not violation.lenient and self.violations[-1].lenient:
-            # A list full of lenient violations must not hide one that rejects the write.
-            self.violations[-1] = violation
 
     def extend(self, path: str, violations: Iterable[Violation]) -> None:
         """Adds violations whose paths are relative to `path`. A view's settings do not apply to them."""
@@ -203,24 +186,17 @@ class FieldErrors:
         return False
 
     def one_of_if_set(self, path: str, message: Message, field: str, supported: Iterable[str]) -> None:
-        """Checks that an optional field of the message at `path` is unset, or has a supported value.
-
-        The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
-        """
+        """Checks that an optional field of the message at `path` is unset, or has a supported value."""
         if not message.HasField(field):
             return
         value = getattr(message, field)
         if value not in supported:
-            (self if value else self.lenient).not_supported(f"{path}.{field}".lstrip("."), value, supported)
+            self.not_supported(f"{path}.{field}".lstrip("."), value, supported)
 
     def check_if_set(self, path: str, message: Message, field: str, check: Check) -> None:
-        """Runs a syntax check on an optional field of the message at `path`, if the field is set.
-
-        The violation for an explicit "" is lenient: Kubernetes rejects it, but 0.4.0 treated it as unset.
-        """
+        """Runs a syntax check on an optional field of the message at `path`, if the field is set."""
         if message.HasField(field):
-            value = getattr(message, field)
-            (self if value else self.lenient).check(f"{path}.{field}".lstrip("."), value, check)
+            self.check(f"{path}.{field}".lstrip("."), getattr(message, field), check)
 
     def not_empty_if_set(self, path: str, message: Message, field: str) -> None:
         """Checks that a field of the message at `path` is not an explicit "".

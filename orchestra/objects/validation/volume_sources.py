@@ -31,9 +31,7 @@ _REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "azureFile": ("secretName", "shareName"),
     "azureDisk": ("diskName", "diskURI"),
     "vsphereVolume": ("volumePath",),
-}
-# The required fields that Orchestra 0.4.0 did not check yet.
-_NEWLY_REQUIRED_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
+    "image": ("reference",),
     "cephfs": ("monitors",),
     "rbd": ("monitors", "image"),
     "quobyte": ("registry", "volume"),
@@ -57,18 +55,9 @@ _SourceWithSecret = core.CinderVolumeSource | storage.CinderPersistentVolumeSour
 
 
 def validate_source(
-    errors: FieldErrors,
-    volume_source: core.VolumeSource | storage.PersistentVolumeSource,
-    path: str,
-    *,
-    ran_in_0_4: bool,
+    errors: FieldErrors, volume_source: core.VolumeSource | storage.PersistentVolumeSource, path: str
 ) -> str:
-    """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or "".
-
-    With `ran_in_0_4`, the checks that were added after Orchestra 0.4.0 report lenient errors, so that
-    manifests that worked in that release keep working. Callers set it for a PersistentVolume, and for a pod's
-    volume that no container mounts: 0.4.0 ran a pod even if such a volume was invalid.
-    """
+    """Checks that exactly one volume type is set, and checks its fields. Returns the type's name, or ""."""
     sources = [(field.name, source) for field, source in volume_source.ListFields()]
     if not sources:
         errors.required(path, "must specify a volume type")
@@ -85,16 +74,10 @@ def validate_source(
         source_errors.require_fields(item_path, source, *_REQUIRED_FIELDS.get(name, ()))
         if name in ("hostPath", "local"):
             source_errors.check(f"{item_path}.path", source.path, names.no_backsteps)
-        elif name in _NEWLY_REQUIRED_FIELDS or name in _VALIDATORS:
-            # The one further check of NFS, that its path is absolute, is always lenient.
-            rule_errors = source_errors.lenient if ran_in_0_4 or name == "nfs" else source_errors
-            rule_errors.require_fields(item_path, source, *_NEWLY_REQUIRED_FIELDS.get(name, ()))
-            if name in _VALIDATORS:
-                _VALIDATORS[name](rule_errors, source, item_path)
+        elif name in _VALIDATORS:
+            _VALIDATORS[name](source_errors, source, item_path)
     if volume_source.hostPath.type:
-        is_pod_volume = isinstance(volume_source, core.VolumeSource)
-        rule_errors = errors if is_pod_volume else errors.lenient
-        rule_errors.one_of(f"{path}.hostPath.type", volume_source.hostPath.type, _HOST_PATH_TYPES)
+        errors.one_of(f"{path}.hostPath.type", volume_source.hostPath.type, _HOST_PATH_TYPES)
     return str(sources[0][0])
 
 

@@ -53,11 +53,11 @@ _URL_PARTS: dict[str, tuple[Callable[[str | None], bool], str]] = {
 _Webhook = admission.MutatingWebhook | admission.ValidatingWebhook
 
 
-def name_warnings(obj: "ApiObject") -> Iterator[Violation]:
-    """Warns of a name that Kubernetes keeps for the webhooks and policies in an API server's own files."""
-    if obj.metadata.name.endswith(_STATIC_SUFFIX):
-        why = "are reserved for static manifest-based configurations, and Kubernetes refuses them"
-        yield Violation("metadata.name", f'names ending with "{_STATIC_SUFFIX}" {why}')
+def validate_name(errors: FieldErrors, name: str) -> None:
+    """Refuses a name that Kubernetes keeps for the webhooks and policies in an API server's own files."""
+    if name.endswith(_STATIC_SUFFIX):
+        why = "are reserved for static manifest-based configurations and cannot be managed via the API"
+        errors.invalid("metadata.name", name, f'names ending with "{_STATIC_SUFFIX}" {why}')
 
 
 def rule_warnings(hook: _Webhook, path: str) -> Iterator[Violation]:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-from orchestra.objects.kinds import Kind, ObjectT, kind_of
+from orchestra.objects.kinds import ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.mvcc.model import Compare
 
@@ -15,14 +15,19 @@ def _discard_warning(warning: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class WriteOptions:
-    """Who makes a write, how strictly it is validated, and where its warnings go."""
+    """Who makes a write, what it is made from, and where its warnings go."""
 
     # The field manager. It is empty for Orchestra's own controllers, and always set for an API request.
     manager: str = ""
-    # Whether the write is validated exactly as Kubernetes would. That is so for all REST requests, and for
-    # gRPC requests about custom objects. Other gRPC requests and the controllers' writes stay compatible with
-    # the laxer validation of Orchestra 0.4.0: what that release accepted causes a warning, not an error.
-    strict: bool = False
+    # Whether errors and warnings are worded as Kubernetes' clients expect. Otherwise an error has the exact
+    # path of its field, and there are no warnings that the command line finds in the manifest by itself.
+    kubernetes_wording: bool = False
+    # Whether a write of a subresource, such as `status`, also stores labels and annotations, as it does in
+    # Kubernetes. Controllers and gRPC clients may send a status without them, which must not erase them.
+    subresource_writes_metadata: bool = False
+    # For a controller's create: the stored object from which it has copied the new one, such as a pod's
+    # ReplicaSet. The copy may have that object's violations. No API request can set this.
+    made_from: ApiObject | None = None
     # How unknown and duplicate fields in a patch are treated: Kubernetes' `fieldValidation`.
     unknown_fields: Literal["Strict", "Warn", "Ignore"] = "Strict"
     # Called with each warning for the client.

@@ -36,16 +36,19 @@ class _StoreApi:
     async def patch(self, kind, namespace, name, patch, type, *, dry_run=False):
         return await self._objects.patch(kind, namespace, name, type, patch, dry_run=dry_run)
 
-    async def delete(self, kind, namespace, name, *, propagation=None, uid=None, dry_run=False):
+    async def delete(self, kind, namespace, name, *, propagation="Background", uid=None, dry_run=False):
         options = meta.DeleteOptions(
             propagationPolicy=propagation,
             preconditions=None if uid is None else meta.Preconditions(uid=uid),
             dryRun=["All"] if dry_run else [],
         )
-        return await self._objects.delete(kind, namespace, name, options if options.ListFields() else None)
+        return await self._objects.delete(kind, namespace, name, options)
 
     async def delete_collection(self, kind, namespace="", *, labels=""):
-        return await self._objects.delete_collection(kind, namespace, **_selectors(labels, ""))
+        options = meta.DeleteOptions(propagationPolicy="Background")
+        return await self._objects.delete_collection(
+            kind, namespace, options=options, **_selectors(labels, "")
+        )
 
 
 def _selectors(labels: str, fields: str) -> dict[str, object]:

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound, PreconditionFailed
+from orchestra.client import Client
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
@@ -85,7 +86,8 @@ async def test_update_is_optimistic(api: ObjectApi, store: MemoryStore, kind: Ki
         "please apply your changes to the latest version and try again"
     )
     second.metadata.ClearField("resourceVersion")
-    if is_rest(api) and strategy_of(kind).update_requires_resource_version:
+    # The gRPC API fills in the stored version, as `kubectl replace` does.
+    if not isinstance(api, Client) and strategy_of(kind).update_requires_resource_version:
         with pytest.raises(Invalid, match="must be specified for an update"):
             await api.update(second)
         second.metadata.resourceVersion = updated.metadata.resourceVersion

@@ -26,6 +26,10 @@ async def order_of(master, call, name, **spec):
     pod = samples.pod(name)
     pod.spec.MergeFrom(core.PodSpec(nodeName="n1", tolerations=[{"operator": "Exists"}], **spec))
     await master.owner.create(pod)
+    return await next_order(call, name)
+
+
+async def next_order(call, name):
     while True:
         for order in (await call.read()).orders.orders:
             if order.object.pod.metadata.name == name:
@@ -59,7 +63,14 @@ async def test_no_token_comes_unasked_or_past_a_webhook(master):
     assert not (await order_of(master, call, "of-an-old-agent")).token
     call = await open_session(master, node, takes_tokens=True)
     assert not (await order_of(master, call, "unmounted", automountServiceAccountToken=False)).token
-    assert not (await order_of(master, call, "no-account", serviceAccountName="missing")).token
+    account = await master.owner.create(core.ServiceAccount(metadata={"name": "gone"}))
+    unbound = samples.pod("no-account")
+    unbound.spec.MergeFrom(core.PodSpec(serviceAccountName="gone", schedulingGates=[{"name": "held"}]))
+    unbound.spec.tolerations.add(operator="Exists")
+    await master.owner.create(unbound)
+    await master.owner.delete("serviceaccount", "default", account.metadata.name)
+    await master.owner.patch("pod", "default", "no-account", {"spec": {"schedulingGates": None}}, "merge")
+    assert not (await next_order(call, "no-account")).token
     for resource, is_sent in (("secrets", True), ("serviceaccounts/token", False)):
         rule = {"apiGroups": [""], "apiVersions": ["v1"], "resources": [resource]}
         webhook = {

@@ -215,10 +215,16 @@ async def test_a_token_secret_is_filled_and_ends_with_itself_or_its_account(site
     await until(none_is_left)
 
 
-async def test_a_pod_starts_without_its_account_and_gets_the_token_later(site):
+async def test_a_pod_starts_without_its_deleted_account_and_gets_the_token_later(site):
     pod = samples.pod("early")
     pod.spec.serviceAccountName = "late"
-    await start(site, pod)
+    pod.spec.schedulingGates.add(name="held")
+    pod.spec.containers[0].command[:] = ["sleep", "1000"]
+    await site.good("create sa late")
+    await site.owner.create(pod)
+    await site.good("delete sa late")
+    await site.owner.patch("pod", "default", "early", {"spec": {"schedulingGates": None}}, "merge")
+    await site.good("wait pod/early --for=condition=Ready --timeout=120s")
     await site.good("create sa late")
     token = await until(lambda: run_in(site.owner, "early", "cat", f"{MOUNT_PATH}/token"))
     assert (await site.owner.review_token(token)).name.endswith(":late")

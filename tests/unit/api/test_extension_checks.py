@@ -68,7 +68,7 @@ async def test_dead_conversions_and_api_services_are_found(objects):
         spec={"group": "a.example.com", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1},
     )
     service.spec.service.namespace, service.spec.service.name = "default", "hooks"
-    await objects.create(service)
+    service.CopyFrom(await objects.create(service))
     service.status.conditions.add(type="Available", status="False", reason="MissingEndpoints")
     await objects.update(service, subresource="status")
     conversion, aggregated = await ExtensionChecks(objects).faults()

@@ -120,10 +120,10 @@ def test_preconditions():
     found.metadata.resourceVersion = "5"
     right = options(gracePeriodSeconds=0, preconditions=meta.Preconditions(uid="u1", resourceVersion="5"))
     assert plan_delete(found, right, NOW_NS).remove
-    with pytest.raises(PreconditionFailed, match="demands uid u2, the object has uid u1"):
+    with pytest.raises(PreconditionFailed, match=r"UID in the precondition \(u2\) .* in record \(u1\)"):
         plan_delete(found, options(preconditions=meta.Preconditions(uid="u2")), NOW_NS)
     with pytest.raises(
-        PreconditionFailed, match="demands resourceVersion 4, the object has resourceVersion 5"
+        PreconditionFailed, match=r"ResourceVersion in the precondition \(4\) .* in record \(5\)"
     ):
         plan_delete(found, options(preconditions=meta.Preconditions(resourceVersion="4")), NOW_NS)
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 import yaml
 
-from orchestra.base.errors import LenientViolation, Violation
+from orchestra.base.errors import Violation
 from orchestra.control.controllers.workloads.plans.controller_revisions import revision_for_template
 from orchestra.objects import kinds
 from orchestra.objects.codec import from_manifest, served_json, to_json
@@ -79,7 +79,7 @@ def pod(change: str) -> tuple[str, str]:
     return "Pod", f"spec: {{{change}}}"
 
 
-NEVER_RAN = [
+MISTAKES = [
     (*container("envFrom: [{secretRef: {name: ''}}]"), f"{C}.envFrom[0].secretRef.name", REQUIRED),
     (*container("env: [{name: A, valueFrom: {secretKeyRef: {name: s}}}]"), f"{C}.env[0].valueFrom.secretKeyRef.key", REQUIRED),
     (*container("volumeDevices: [{name: v, devicePath: /dev/x}]"), f"{C}.volumeDevices[0].name", "NotFound"),
@@ -89,8 +89,6 @@ NEVER_RAN = [
     (*pod("volumes: [{name: v, ephemeral: {}}]"), "spec.volumes[0].ephemeral.volumeClaimTemplate", REQUIRED),
     ("Pod", "metadata: {labels: {a: 'b c'}}", "metadata.labels", INVALID),
     ("StatefulSet", "spec: {podManagementPolicy: Any}", "spec.podManagementPolicy", INVALID),
-]  # fmt: skip
-RAN = [
     (*container("env: [{name: A, valueFrom: {configMapKeyRef: {key: k, optional: true}}}]"), f"{C}.env[0].valueFrom.configMapKeyRef.name", INVALID),
     (*container("env: [{name: A, valueFrom: {resourceFieldRef: {resource: limits.cpu, divisor: 2}}}]"), f"{C}.env[0].valueFrom.resourceFieldRef.divisor", INVALID),
     (*container("resources: {requests: {a.b/gpu: 1}}"), f"{C}.resources.limits", REQUIRED),
@@ -117,6 +115,13 @@ RAN = [
     (*pod("nodeName: n1, schedulingGates: [{name: g}]"), "spec.nodeName", FORBIDDEN),
     (*pod("preemptionPolicy: ''"), "spec.preemptionPolicy", UNKNOWN),
     ("Pod", "metadata: {annotations: {controller.kubernetes.io/pod-deletion-cost: '+1'}}", "metadata.annotations[controller.kubernetes.io/pod-deletion-cost]", INVALID),
+    (*pod(f"hostnameOverride: {'a' * 65}"), "spec.hostnameOverride", "TooLong"),
+    (*pod("hostnameOverride: a, hostNetwork: true"), "spec.hostnameOverride", FORBIDDEN),
+    (*pod("hostAliases: [{ip: '::ffff:192.0.2.1'}]"), "spec.hostAliases[0].ip", INVALID),
+    (*pod("initContainers: [{name: i, image: i, resizePolicy: [{resourceName: cpu, restartPolicy: RestartContainer}]}]"), "spec.initContainers[0].resizePolicy[0].restartPolicy", INVALID),
+    ("Deployment", "spec: {template: {spec: {volumes: [{name: v, image: {}}]}}}", "spec.template.spec.volumes[0].image.reference", REQUIRED),
+    ("NetworkPolicy", "spec: {ingress: [{from: [{ipBlock: {cidr: 192.0.2.5/24}}]}]}", "spec.ingress[0].from[0].ipBlock.cidr", INVALID),
+    ("Node", "spec: {podCIDRs: [10.1.0.0/024]}", "spec.podCIDRs[0]", INVALID),
     ("Job", "spec: {podFailurePolicy: {rules: [{action: Count, onExitCodes: {operator: In, values: [2, 1]}}]}}", "spec.podFailurePolicy.rules[0].onExitCodes.values", INVALID),
     ("Service", "spec: {loadBalancerSourceRanges: [10.0.0.0/8]}", "spec.LoadBalancerSourceRanges", FORBIDDEN),
     ("Service", "spec: {ports: [{appProtocol: 'a b'}]}", "spec.ports[0].appProtocol", INVALID),
@@ -129,11 +134,10 @@ RAN = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize(("kind", "change", "path", "reason"), NEVER_RAN + RAN)
-def test_a_mistake_is_lenient_only_if_it_has_run(kind: str, change: str, path: str, reason: str) -> None:
+@pytest.mark.parametrize(("kind", "change", "path", "reason"), MISTAKES)
+def test_mistakes(kind: str, change: str, path: str, reason: str) -> None:
     found = validate_as_sent(written(kind, change), None) + validate_create(stored(kind, change))
     assert causes(found) == [(path, reason)]
-    assert found[0].lenient == ((kind, change, path, reason) in RAN)
 
 
 @pytest.mark.parametrize(
@@ -166,7 +170,7 @@ def test_a_violation_has_both_paths(
     assert causes(violations) == [(kubernetes_path, reason)]
 
 
-@pytest.mark.parametrize(("kind", "change"), [row[:2] for row in NEVER_RAN + RAN])
+@pytest.mark.parametrize(("kind", "change"), [row[:2] for row in MISTAKES])
 def test_a_stored_mistake_does_not_stop_updates(kind: str, change: str) -> None:
     old = stored(kind, change)
     new = copy_of(old)
@@ -273,7 +277,7 @@ def test_only_a_gated_pod_narrows_its_nodes(before: str, after: str, path: str) 
 def test_statuses(kind: str, status: str, path: str) -> None:
     old = stored(kind)
     new = prepare_update(written(kind, f"status: {{{status}}}"), old, subresource="status", now_ns=0)
-    assert "".join(each.path for each in validate_status_update(new, old) if each.lenient) == path
+    assert "".join(each.path for each in validate_status_update(new, old)) == path
 
 
 def as_of_0_4(spec: Any) -> None:
@@ -298,7 +302,6 @@ def test_a_template_of_0_4_stays_the_same(kind: str) -> None:
 def test_a_pod_of_0_4_takes_a_new_image() -> None:
     old = stored(*container("resources: {limits: {cpu: 1}}", EPHEMERAL))
     as_of_0_4(old.spec)
-    old.spec.containers[0].resizePolicy.add(resourceName="cpu", restartPolicy="NotRequired")
     new = updated(written(*container("image: 'box:2', resources: {limits: {cpu: 1}}", EPHEMERAL)), old)
     assert validate_update(new, old) == []
     assert to_json(new.spec.containers[0]) == to_json(old.spec.containers[0]) | {"image": "box:2"}
@@ -314,8 +317,8 @@ def test_an_annotation_names_the_class() -> None:
 
 
 def test_a_claims_malformed_limit_does_not_break_its_warnings() -> None:
-    """The rule for a claim's limits is lenient, so a gRPC client can store any text there."""
+    """A stored claim may have any text there."""
     claim = stored("PersistentVolumeClaim")
     claim.spec.resources.limits["storage"].string = "abc"
-    assert [type(each) for each in validate_create(claim)] == [LenientViolation]
+    assert [each.path for each in validate_create(claim)] == ["spec.resources.limits[storage]"]
     assert warnings_of(claim) == warnings_of(claim, claim) == []

@@ -70,7 +70,6 @@ def test_volumes(volume, said):
         ({"nodeSelector": {"beta.kubernetes.io/os": "linux"}},
          'spec.nodeSelector[beta.kubernetes.io/os]: deprecated since v1.14; use "kubernetes.io/os" instead'),
         ({"imagePullSecrets": [{}]}, 'spec.imagePullSecrets[0].name: invalid empty name ""'),
-        ({"hostnameOverride": "a" * 65}, "spec.hostnameOverride: this is no DNS name of at most 64 characters, and is ignored"),
     ],
 )  # fmt: skip
 def test_placement_and_names(spec, said):

@@ -124,7 +124,7 @@ class CronJobsReconciler:
         key = key_of(cron)
         scheduled_time = cron_jobs.scheduled_at(job)
         try:
-            job = await self._writes.create(key, job)
+            job = await self._writes.create(key, job, made_from=cron)
         except ApiError as error:
             if not is_namespace_terminating(error):
                 self._recorder.record(cron, "Warning", "FailedCreate", f"Error creating job: {error}")

@@ -145,7 +145,9 @@ class ClaimsReconciler:
             )
             return None
         try:
-            return await self._writes.create(key, plan.claim_from_template(pod, entry, template))
+            return await self._writes.create(
+                key, plan.claim_from_template(pod, entry, template), made_from=template
+            )
         except ApiError as error:
             self._report_failure(pod, entry, f"create ResourceClaim: {error}")
             raise

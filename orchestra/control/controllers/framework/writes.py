@@ -15,14 +15,14 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
 from orchestra.control.controllers.plans.job_tracking import has_ended
 from orchestra.control.controllers.plans.pods import is_deleting
-from orchestra.objects.kinds import POD, ApiObject, Kind, ObjectT, kind_of
+from orchestra.objects.kinds import JOB, POD, REPLICATION_CONTROLLER, ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus
 from orchestra.objects.pods.fencing import default_grace_seconds
 from orchestra.objects.policies.budgets import mark_disrupted
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core, meta
 from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.verbs.evicting import EvictionCause
 
 K = TypeVar("K", bound=Hashable)
@@ -64,9 +64,10 @@ class OwnWrites(Generic[K]):
         revisions[kind] = max(revisions.get(kind, 0), int(obj.metadata.resourceVersion or 0))
         return obj
 
-    async def create(self, key: K, obj: ObjectT) -> ObjectT:
-        """Creates an object. Raises the errors of `ObjectStore.create`."""
-        return self.expect(key, await self._objects.create(obj))
+    async def create(self, key: K, obj: ObjectT, made_from: ApiObject | None = None) -> ObjectT:
+        """Creates an object. `WriteOptions` explains `made_from`. Raises as `ObjectStore.create` does."""
+        created = await self._objects.create(obj, write_options=WriteOptions(made_from=made_from))
+        return self.expect(key, created)
 
     async def update(self, key: K, obj: ObjectT, subresource: str = "") -> ObjectT:
         """Writes the caller's edited copy of an object. Raises the errors of `ObjectStore.update`."""
@@ -151,11 +152,18 @@ class OwnWrites(Generic[K]):
 
 
 def delete_options(obj: ApiObject, *, unchanged: bool = False) -> meta.DeleteOptions:
-    """Returns delete options that require the uid of `obj`, and with `unchanged` also its resourceVersion."""
+    """Returns delete options that require the uid of `obj`, and with `unchanged` also its resourceVersion.
+
+    The object's dependents are deleted too.
+    """
     preconditions = meta.Preconditions(uid=obj.metadata.uid)
     if unchanged:
         preconditions.resourceVersion = obj.metadata.resourceVersion
-    return meta.DeleteOptions(preconditions=preconditions)
+    options = meta.DeleteOptions(preconditions=preconditions)
+    # Only these two kinds orphan their dependents by default.
+    if isinstance(obj, JOB.message | REPLICATION_CONTROLLER.message):
+        options.propagationPolicy = "Background"
+    return options
 
 
 async def unless_gone(write: Awaitable[T]) -> T | None:

@@ -21,7 +21,7 @@ from orchestra.control.controllers.garbage_collection.plans.namespaces import Na
 from orchestra.objects.aggregation import is_aggregated
 from orchestra.objects.kinds import EVENT, NAMESPACE, POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
-from orchestra.pb import apiregistration, core
+from orchestra.pb import apiregistration, core, meta
 from orchestra.store.informer import Informer
 
 # Objects with finalizers or a grace period stay for a while. The removal of an object normally queues its
@@ -123,7 +123,9 @@ class NamespacesReconciler:
         has_remote_work = any(remote)
         deleted = 0
         for kind in plan.delete:
-            deleted += await self._objects.delete_collection(kind, key)
+            deleted += await self._objects.delete_collection(
+                kind, key, options=meta.DeleteOptions(propagationPolicy="Background")
+            )
         if plan.finalize and not has_remote_work:
             await self._finalize(namespace)
         if not plan.delete and not has_remote_work:

@@ -19,6 +19,7 @@ from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
 from orchestra.store.change_detection import NO_PART
+from orchestra.store.objects import WriteOptions
 from orchestra.store.volume_caches import VolumeCaches
 
 
@@ -72,7 +73,9 @@ class EphemeralVolumesReconciler:
             return DONE
         for volume in self._volumes_without_claim(pod):
             try:
-                await self._objects.create(_build_claim(pod, volume))
+                await self._objects.create(
+                    _build_claim(pod, volume), write_options=WriteOptions(made_from=pod)
+                )
             except AlreadyExists:
                 continue
             except (Forbidden, Invalid) as error:

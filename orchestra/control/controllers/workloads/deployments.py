@@ -110,7 +110,7 @@ class DeploymentReconciler:
 
     async def _create(self, deployment: apps.Deployment, new: apps.ReplicaSet) -> None:
         try:
-            await self._writes.create(key_of(deployment), new)
+            await self._writes.create(key_of(deployment), new, made_from=deployment)
         except AlreadyExists:
             await self._resolve_collision(deployment, new)
 

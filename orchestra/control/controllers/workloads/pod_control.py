@@ -91,7 +91,7 @@ class PodControl:
         size = 1
         # For N identical pods, `pods` has the same Python object N times.
         templates = {id(pod): pod for pod in pods}
-        factories = {pod_id: self._objects.series(pod) for pod_id, pod in templates.items()}
+        factories = {pod_id: self._objects.series(pod, owner) for pod_id, pod in templates.items()}
 
         async def create(pod: core.Pod) -> core.Pod:
             await yield_if_due()

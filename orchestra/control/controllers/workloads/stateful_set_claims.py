@@ -127,7 +127,7 @@ class StatefulSetClaims:
             if self._claims.get(owner.metadata.namespace, name) is not None:
                 continue
             try:
-                await self._writes.create(key_of(owner), claim)
+                await self._writes.create(key_of(owner), claim, made_from=owner)
             except ApiError as error:
                 if not isinstance(error, AlreadyExists) and not is_namespace_terminating(error):
                     where = f"for Pod {pod.metadata.name} in StatefulSet {owner.metadata.name}"

@@ -39,15 +39,10 @@ def default_of(classes: Iterable[scheduling.PriorityClass]) -> scheduling.Priori
     return min(defaults, key=lambda each: (each.value, each.metadata.name), default=None)
 
 
-def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str:
+def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> None:
     """Sets a new pod's priority and preemption policy, in place.
 
     `priority_class` is the class that the pod names, or else the default class; None if there is none.
-
-    Returns "", or an error message if the pod has no class and its preemptionPolicy is not the default. The
-    pod then keeps its policy, and the caller decides whether to reject it. Through the REST API it is
-    rejected, as in Kubernetes. From Orchestra's own gRPC API and from controllers it is admitted, for
-    backward compatibility with Orchestra 0.4.0.
 
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """
@@ -65,16 +60,13 @@ def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> str
     policy = (priority_class.preemptionPolicy if priority_class is not None else "") or _PREEMPTION_DEFAULT
     if priority_class is not None:
         spec.priorityClassName = priority_class.metadata.name
-    if spec.preemptionPolicy in ("", policy):
-        spec.preemptionPolicy = policy
-        return ""
-    why = (
-        f"the string value of PreemptionPolicy ({spec.preemptionPolicy}) must not be provided in pod spec; "
-        f"priority admission controller computed {policy} from the given PriorityClass name"
-    )
-    if priority_class is not None:
-        raise _forbidden(pod, why)
-    return why
+    if spec.preemptionPolicy not in ("", policy):
+        raise _forbidden(
+            pod,
+            f"the string value of PreemptionPolicy ({spec.preemptionPolicy}) must not be provided in pod "
+            f"spec; priority admission controller computed {policy} from the given PriorityClass name",
+        )
+    spec.preemptionPolicy = policy
 
 
 def keep_on_update(spec: core.PodSpec, old: core.PodSpec) -> None:

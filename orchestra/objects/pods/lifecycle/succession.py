@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
+from orchestra.objects.pods.dns import is_hostname
 from orchestra.objects.pods.lifecycle import requests
 from orchestra.objects.pods.phases import PREDECESSORS, STATE_PREFIX, STOPPED, STOPPED_CONTAINERS
 from orchestra.pb import core
@@ -57,5 +58,6 @@ def inherit(pod: core.Pod, workload_annotations: Mapping[str, str]) -> None:
         term = spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution.add()
         term.weight = _WEIGHT_MAX
         term.preference.matchFields.add(key="metadata.name", operator="In", values=[node])
-    if len(predecessors) == 1 and not spec.hostnameOverride and not spec.hostNetwork:
+    has_own_hostname = spec.hostnameOverride or spec.hostNetwork or spec.setHostnameAsFQDN
+    if len(predecessors) == 1 and not has_own_hostname and is_hostname(predecessors[0].hostname):
         spec.hostnameOverride = predecessors[0].hostname

@@ -59,19 +59,19 @@ def _validate_node_term(
         _validate_requirement(errors, expression, item_path)
         if is_required:
             for number, value in enumerate(expression.values):
-                errors.lenient.check(f"{item_path}.values[{number}]", value, names.label_value)
+                errors.check(f"{item_path}.values[{number}]", value, names.label_value)
     for index, field in enumerate(term.matchFields):
         item_path = f"{path}.matchFields[{index}]"
         if not _validate_requirement(errors, field, item_path):
             continue
         if field.key != "metadata.name":
-            errors.lenient.invalid(f"{item_path}.key", field.key, "not a valid field selector key")
+            errors.invalid(f"{item_path}.key", field.key, "not a valid field selector key")
         if field.operator not in ("In", "NotIn"):
-            errors.lenient.invalid(f"{item_path}.operator", field.operator, "not a valid selector operator")
+            errors.invalid(f"{item_path}.operator", field.operator, "not a valid selector operator")
         elif len(field.values) > 1:
-            errors.lenient.required(f"{item_path}.values", "must be only one value for node field selector")
+            errors.required(f"{item_path}.values", "must be only one value for node field selector")
         for number, value in enumerate(field.values):
-            errors.lenient.check(f"{item_path}.values[{number}]", value, names.dns_subdomain)
+            errors.check(f"{item_path}.values[{number}]", value, names.dns_subdomain)
 
 
 def _validate_requirement(errors: FieldErrors, requirement: core.NodeSelectorRequirement, path: str) -> bool:
@@ -97,13 +97,13 @@ def _validate_pod_term(errors: FieldErrors, term: core.PodAffinityTerm, path: st
         errors.with_kubernetes_path(namespace_path, f"{path}.namespace").check(
             namespace_path, namespace, names.dns_label
         )
-    _validate_label_keys(errors.lenient, term, path, "matchLabelKeys")
-    _validate_label_keys(errors.lenient, term, path, "mismatchLabelKeys")
+    _validate_label_keys(errors, term, path, "matchLabelKeys")
+    _validate_label_keys(errors, term, path, "mismatchLabelKeys")
     mismatch_keys = set(term.mismatchLabelKeys)
     for index, key in enumerate(term.matchLabelKeys):
         if key in mismatch_keys:
             why = "exists in both matchLabelKeys and mismatchLabelKeys"
-            errors.lenient.invalid(f"{path}.matchLabelKeys[{index}]", key, why)
+            errors.invalid(f"{path}.matchLabelKeys[{index}]", key, why)
 
 
 def _validate_label_keys(
@@ -142,8 +142,8 @@ def validate_spread_constraints(errors: FieldErrors, spec: core.PodSpec, path: s
                 f"{item_path}.whenUnsatisfiable", constraint.whenUnsatisfiable, _WHEN_UNSATISFIABLE_ACTIONS
             )
         for field in ("nodeAffinityPolicy", "nodeTaintsPolicy"):
-            errors.lenient.one_of_if_set(item_path, constraint, field, ("Honor", "Ignore"))
-        _validate_label_keys(errors.lenient, constraint, item_path, "matchLabelKeys")
+            errors.one_of_if_set(item_path, constraint, field, ("Honor", "Ignore"))
+        _validate_label_keys(errors, constraint, item_path, "matchLabelKeys")
         key = (constraint.topologyKey, constraint.whenUnsatisfiable)
         if key in seen:
             kubernetes_path = item_path + ".{topologyKey, whenUnsatisfiable}"

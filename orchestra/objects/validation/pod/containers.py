@@ -44,7 +44,7 @@ def validate_container(
         validate_resources(errors, container.resources, f"{path}.resources")
     if container.resources.claims:
         pod_claim_names = {claim.name for claim in spec.resourceClaims}
-        validate_claims(errors.lenient, container.resources, pod_claim_names, f"{path}.resources")
+        validate_claims(errors, container.resources, pod_claim_names, f"{path}.resources")
     _validate_resize_policy(errors, container, f"{path}.resizePolicy")
     if container.HasField("securityContext"):
         validate_container_security(errors, container.securityContext, f"{path}.securityContext", spec)
@@ -140,7 +140,7 @@ def _validate_mounts(
             why = "Bidirectional mount propagation is available only to privileged containers"
             without_index.forbidden(f"{item_path}.mountPropagation", why)
         if mount.HasField("recursiveReadOnly"):
-            _validate_recursive_read_only(without_index.lenient, mount, item_path)
+            _validate_recursive_read_only(without_index, mount, item_path)
 
 
 def _validate_recursive_read_only(errors: FieldErrors, mount: core.VolumeMount, path: str) -> None:
@@ -169,10 +169,10 @@ def _validate_volume_devices(
             errors.not_found(f"{item_path}.name", device.name)
         elif device.name and volumes[device.name] not in ("persistentVolumeClaim", "ephemeral"):
             why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode"
-            errors.lenient.invalid(f"{item_path}.name", device.name, why)
-        errors.lenient.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
+            errors.invalid(f"{item_path}.name", device.name, why)
+        errors.check(f"{item_path}.devicePath", device.devicePath, names.no_backsteps)
         for field, seen in used_values.items():
             if (value := getattr(device, field)) in seen:
                 why = "must be unique among volumeDevices and volumeMounts"
-                errors.lenient.invalid(f"{item_path}.{field}", value, why)
+                errors.invalid(f"{item_path}.{field}", value, why)
             seen.add(value)

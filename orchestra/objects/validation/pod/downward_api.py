@@ -42,7 +42,7 @@ def validate_field_ref(
         return
     if selector.apiVersion not in ("", "v1"):
         why = f"error converting fieldPath: unsupported pod version: {selector.apiVersion[:64]}"
-        errors.lenient.invalid(item_path, selector.fieldPath, why)
+        errors.invalid(item_path, selector.fieldPath, why)
     map_entry = _MAP_ENTRY_REFERENCE.fullmatch(selector.fieldPath)
     if map_entry is not None:
         map_name, key = map_entry.groups()
@@ -52,9 +52,7 @@ def validate_field_ref(
         return
     # spec.host is the old name of spec.nodeName.
     field = "spec.nodeName" if selector.fieldPath == "spec.host" else selector.fieldPath
-    # A volume's file may not refer to a field such as status.podIP, but Orchestra 0.4.0 accepted that.
-    field_errors = errors.lenient if field in VARIABLE_FIELDS else errors
-    field_errors.with_kubernetes_reason(INVALID).one_of(
+    errors.with_kubernetes_reason(INVALID).one_of(
         item_path, field, _FILE_FIELDS if in_file else VARIABLE_FIELDS
     )
 
@@ -64,14 +62,14 @@ def validate_resource_field_ref(errors: FieldErrors, selector: core.ResourceFiel
     is_extended_resource = "/" in name
     if not selector.resource:
         errors.required(f"{path}.resource")
-    elif section not in ("limits", "requests") or not (
-        name in _STANDARD_RESOURCES or name.startswith("hugepages-") or is_extended_resource
+    elif (
+        section not in ("limits", "requests")
+        or not (name in _STANDARD_RESOURCES or name.startswith("hugepages-") or is_extended_resource)
+        or is_extended_resource
     ):
         errors.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
-    elif is_extended_resource:
-        errors.lenient.not_supported(f"{path}.resource", selector.resource, _RESOURCE_FIELDS)
     divisor = errors.quantity(f"{path}.divisor", selector.divisor.string) if selector.divisor.string else None
     divisors = ("1m", "1") if name == "cpu" else _BYTE_DIVISORS
     if divisor and section in ("limits", "requests") and str(divisor) not in divisors:
         why = f"only divisor's values {', '.join(divisors)} are supported with {selector.resource}"
-        errors.lenient.invalid(f"{path}.divisor", selector.divisor.string, why)
+        errors.invalid(f"{path}.divisor", selector.divisor.string, why)

@@ -16,11 +16,7 @@ _SOURCES = "`fieldRef`, `resourceFieldRef`, `configMapKeyRef` or `secretKeyRef`"
 def validate_environment(
     errors: FieldErrors, container: core.Container, path: str, volumes: Mapping[str, str]
 ) -> None:
-    """Checks env and envFrom. The keys of `volumes` are the names of the pod's volumes.
-
-    An invalid name or key in an optional reference to a ConfigMap or Secret is a lenient error, because
-    Orchestra 0.4.0 started such a container.
-    """
+    """Checks env and envFrom. The keys of `volumes` are the names of the pod's volumes."""
     for index, variable in enumerate(container.env):
         item_path = f"{path}.env[{index}]"
         errors.check_required(f"{item_path}.name", variable.name, names.env_var_name)
@@ -38,7 +34,7 @@ def validate_environment(
             errors.check(f"{item_path}.prefix", source.prefix, names.env_var_name)
         for field, value in source.ListFields():
             if field.name != "prefix":
-                (errors.lenient if value.optional else errors).check_required(
+                errors.check_required(
                     f"{item_path}.{field.name}.name", value.localObjectReference.name, _source_name_problem
                 )
 
@@ -70,9 +66,8 @@ def _validate_value_from(
         elif name == "fileKeyRef":
             _validate_file_key_ref(errors, source, item_path, volumes)
         else:
-            reference_errors = errors.lenient if source.optional else errors
-            reference_errors.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
-            reference_errors.check_required(f"{item_path}.key", source.key, names.config_key)
+            errors.check(f"{item_path}.name", source.localObjectReference.name, names.dns_subdomain)
+            errors.check_required(f"{item_path}.key", source.key, names.config_key)
 
 
 def _validate_file_key_ref(
@@ -83,7 +78,7 @@ def _validate_file_key_ref(
     if is_outside_volume:
         errors.invalid(f"{path}.path", file.path, "must be a path inside the volume")
     if file.volumeName and file.volumeName not in volumes:
-        errors.lenient.not_found(f"{path}.volumeName", file.volumeName)
+        errors.not_found(f"{path}.volumeName", file.volumeName)
     elif file.volumeName and volumes[file.volumeName] != "emptyDir":
         why = "referenced volume must be of type emptyDir"
-        errors.lenient.invalid(f"{path}.volumeName", file.volumeName, why)
+        errors.invalid(f"{path}.volumeName", file.volumeName, why)

@@ -77,7 +77,7 @@ def validate_lifecycle(errors: FieldErrors, lifecycle: core.Lifecycle, path: str
             sleep_errors.at_least(seconds_path, handler.sleep.seconds, 0)
             if handler.sleep.seconds > grace_seconds:
                 why = f"must be non-negative and less than terminationGracePeriodSeconds ({grace_seconds})"
-                sleep_errors.lenient.invalid(seconds_path, handler.sleep.seconds, why)
+                sleep_errors.invalid(seconds_path, handler.sleep.seconds, why)
 
 
 def _validate_single_handler(errors: FieldErrors, handlers: list[str], path: str, supported: str) -> None:
@@ -102,6 +102,4 @@ def _validate_http_get(errors: FieldErrors, action: core.HTTPGetAction, path: st
     for index, header in enumerate(action.httpHeaders):
         name_path = f"{path}.httpGet.httpHeaders[{index}].name"
         name_errors = errors.with_kubernetes_path(name_path, f"{path}.httpGet.httpHeaders")
-        # `header_name` rejects both an empty name and a malformed one. Only the latter error is lenient.
-        collector = name_errors.lenient if header.name else name_errors
-        collector.check(name_path, header.name, check=names.header_name)
+        name_errors.check(name_path, header.name, check=names.header_name)

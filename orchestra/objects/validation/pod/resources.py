@@ -34,13 +34,13 @@ def validate_resources(errors: FieldErrors, resources: core.ResourceRequirements
         elif may_overcommit(name):
             continue
         elif name not in resources.limits:
-            errors.lenient.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
+            errors.required(f"{path}.limits", "Limit must be set for non overcommitable resources")
         elif name in limits and request != limits[name]:
             why = f"must be equal to {name} limit of {limits[name]}"
-            errors.lenient.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
+            errors.with_kubernetes_path(item_path, f"{path}.requests").invalid(item_path, text, why)
     used = {*requests, *limits}
     if any(name.startswith(_HUGE_PAGES_PREFIX) for name in used) and used.isdisjoint(("cpu", "memory")):
-        errors.lenient.forbidden(path, "HugePages require cpu or memory")
+        errors.forbidden(path, "HugePages require cpu or memory")
 
 
 def validate_resource_list(
@@ -58,7 +58,7 @@ def validate_resource_list(
         if is_extended(name) and amount.nanos % NANO:
             errors.invalid(item_path, quantity.string, "must be an integer")
         elif name.startswith(_HUGE_PAGES_PREFIX) and not _is_whole_pages(name, amount):
-            errors.lenient.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
+            errors.invalid(item_path, quantity.string, f"is not positive integer multiple of {name}")
     return valid
 
 
@@ -70,7 +70,7 @@ def validate_resource_name(errors: FieldErrors, name: str, path: str) -> None:
         known = "cpu, memory, ephemeral-storage, hugepages-<size>, or a name with a domain (example.com/name)"
         errors.invalid(path, name, f"must be {known}")
     elif is_extended(name) and name.startswith("requests."):
-        errors.lenient.invalid(path, name, "doesn't follow extended resource name standard")
+        errors.invalid(path, name, "doesn't follow extended resource name standard")
 
 
 def _is_whole_pages(name: str, amount: Quantity) -> bool:
@@ -102,22 +102,28 @@ def validate_claims(
         requests.add(claim.request)
 
 
+def _has_only_valid_quantities(spec: core.PodSpec) -> bool:
+    """Whether the amounts of a pod and its containers can be added and compared."""
+    errors = FieldErrors()
+    lists = [spec.overhead]
+    for resources in (spec.resources, *(each.resources for each in (*spec.initContainers, *spec.containers))):
+        lists += (resources.requests, resources.limits)
+    return all(errors.quantity("", each.string) is not None for amounts in lists for each in amounts.values())
+
+
 def validate_pod_resources(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     """Checks the pod-level resources, and that they cover the requests and limits of the containers."""
     pod_resources = spec.resources
     path = f"{path}.resources"
     validate_resources(errors, pod_resources, path)
-    # Stop after any error that is not lenient. It may be about a malformed quantity, for which the
-    # comparisons below would raise.
-    if not all(each.lenient for each in errors.violations):
-        return
-    errors = errors.lenient
     if pod_resources.claims:
         errors.forbidden(f"{path}.claims", "claims may not be set for Resources at pod-level")
     for field, amounts in (("requests", pod_resources.requests), ("limits", pod_resources.limits)):
         for name in sorted(amounts):
             if not is_pod_level(name):
                 errors.not_supported(f"{path}.{field}[{name}]", name, ("cpu", _HUGE_PAGES_PREFIX, "memory"))
+    if not _has_only_valid_quantities(spec):
+        return
     # `total` is the containers' effective request: in millicores for cpu, and in whole units for other
     # resources.
     for name, total in sorted(containers_amounts(spec).items()):

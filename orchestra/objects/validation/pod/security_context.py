@@ -31,7 +31,7 @@ def validate_pod_security(errors: FieldErrors, spec: core.PodSpec, path: str) ->
         detail = "ShareProcessNamespace and HostPID cannot both be enabled"
         errors.invalid(f"{path}.shareProcessNamespace", value=True, detail=detail)
     if has_user_namespace(spec):
-        _validate_user_namespace(errors.lenient, spec, path)
+        _validate_user_namespace(errors, spec, path)
     if not context.ByteSize():
         return
     _validate_common_fields(errors, context, field_path)
@@ -39,7 +39,7 @@ def validate_pod_security(errors: FieldErrors, spec: core.PodSpec, path: str) ->
     for index, group in enumerate(context.supplementalGroups):
         errors.between(f"{field_path}.supplementalGroups[{index}]", group, 0, ID_MAX)
     for field, supported in _POLICIES.items():
-        errors.lenient.one_of_if_set(field_path, context, field, supported)
+        errors.one_of_if_set(field_path, context, field, supported)
     _validate_sysctls(errors, spec, f"{field_path}.sysctls")
 
 
@@ -48,9 +48,9 @@ def validate_container_security(
 ) -> None:
     """Checks the security context of a container of the pod `spec`."""
     _validate_common_fields(errors, context, path)
-    errors.lenient.one_of_if_set(path, context, "procMount", ("Default", "Unmasked"))
+    errors.one_of_if_set(path, context, "procMount", ("Default", "Unmasked"))
     if context.procMount == "Unmasked" and not has_user_namespace(spec):
-        errors.lenient.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
+        errors.invalid(f"{path}.procMount", "Unmasked", "`hostUsers` must be false to use `Unmasked`")
     if not context.HasField("allowPrivilegeEscalation") or context.allowPrivilegeEscalation:
         return
     if context.privileged:
@@ -90,13 +90,11 @@ def _validate_common_fields(
     if context.HasField("appArmorProfile"):
         field_path = f"{path}.appArmorProfile"
         name = context.appArmorProfile.localhostProfile
-        _validate_profile(errors.lenient, context.appArmorProfile, field_path, "AppArmor")
+        _validate_profile(errors, context.appArmorProfile, field_path, "AppArmor")
         if name != name.strip():
-            errors.lenient.invalid(
-                f"{field_path}.localhostProfile", name, "must not be padded with whitespace"
-            )
+            errors.invalid(f"{field_path}.localhostProfile", name, "must not be padded with whitespace")
         if len(name.encode()) > _PROFILE_BYTES_MAX:
-            errors.lenient.too_long(f"{field_path}.localhostProfile", _PROFILE_BYTES_MAX)
+            errors.too_long(f"{field_path}.localhostProfile", _PROFILE_BYTES_MAX)
 
 
 def _validate_profile(
@@ -107,7 +105,7 @@ def _validate_profile(
         errors.required(f"{path}.localhostProfile", f"must be set when {profile_kind} type is Localhost")
     elif profile.type != "Localhost" and profile.HasField("localhostProfile"):
         why = f"can only be set when {profile_kind} type is Localhost"
-        errors.lenient.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
+        errors.invalid(f"{path}.localhostProfile", profile.localhostProfile, why)
 
 
 def _validate_sysctls(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
@@ -121,4 +119,4 @@ def _validate_sysctls(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
         if spec.hostNetwork and is_network_sysctl(sysctl.name):
             errors.invalid(item_path, sysctl.name, "may not be specified when 'hostNetwork' is true")
         elif spec.hostIPC and dotted.startswith(IPC_SYSCTLS):
-            errors.lenient.invalid(item_path, sysctl.name, "may not be specified when 'hostIPC' is true")
+            errors.invalid(item_path, sysctl.name, "may not be specified when 'hostIPC' is true")

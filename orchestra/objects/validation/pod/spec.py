@@ -10,7 +10,7 @@ from orchestra.objects import names
 from orchestra.objects.pods import dns
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.token_volume import encode_for_cache
-from orchestra.objects.validation.addresses import ip_problem
+from orchestra.objects.validation.addresses import ip_field_problem
 from orchestra.objects.validation.metadata import validate_annotations, validate_labels
 from orchestra.objects.validation.pod.affinity import validate_affinity, validate_spread_constraints
 from orchestra.objects.validation.pod.containers import validate_container
@@ -41,7 +41,7 @@ def validate_pod(errors: FieldErrors, pod: core.Pod) -> None:
     if len(data) > _CACHED_BYTES_MAX or not _is_valid_spec(data):
         _validate_non_template_spec(errors, pod.spec)
     if pod.metadata.annotations:
-        validate_pod_annotations(errors.lenient, pod.metadata.annotations, pod.spec, "metadata.annotations")
+        validate_pod_annotations(errors, pod.metadata.annotations, pod.spec, "metadata.annotations")
         _validate_docker_options(errors, pod, "metadata.annotations")
         validate_start_order(errors, pod.metadata, "metadata")
     validate_ephemeral_claims(errors, pod)
@@ -56,19 +56,13 @@ def _is_valid_spec(data: bytes) -> bool:
 
 
 def _validate_non_template_spec(errors: FieldErrors, spec: core.PodSpec) -> None:
-    """Checks a pod's spec, with two rules that do not apply to a template.
-
-    A container's image has no surrounding whitespace, and an image volume has a reference.
-    """
+    """Checks a pod's spec, which unlike a template's may have no whitespace around an image."""
     validate_pod_spec(errors, spec, "spec")
     for field in ("initContainers", "containers"):
         for index, container in enumerate(getattr(spec, field)):
             if container.image != container.image.strip():
                 why = "must not have leading or trailing whitespace"
                 errors.invalid(f"spec.{field}[{index}].image", container.image, why)
-    for index, volume in enumerate(spec.volumes):
-        if volume.volumeSource.HasField("image"):
-            errors.require_fields(f"spec.volumes[{index}].image", volume.volumeSource.image, "reference")
 
 
 def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, path: str) -> None:
@@ -80,7 +74,7 @@ def validate_pod_template(errors: FieldErrors, template: core.PodTemplateSpec, p
         annotations_path = f"{path}.metadata.annotations"
         annotation_errors = errors.with_kubernetes_path(annotations_path, f"{path}.annotations")
         validate_annotations(annotation_errors, annotations, annotations_path)
-        validate_pod_annotations(annotation_errors.lenient, annotations, template.spec, annotations_path)
+        validate_pod_annotations(annotation_errors, annotations, template.spec, annotations_path)
         _validate_docker_options(annotation_errors, template, annotations_path)
         validate_start_order(errors, template.metadata, f"{path}.metadata")
     validate_pod_spec(errors, template.spec, f"{path}.spec")
@@ -114,17 +108,17 @@ def validate_pod_spec(errors: FieldErrors, spec: core.PodSpec, path: str) -> Non
     validate_spread_constraints(errors, spec, path)
     _validate_names(errors, spec, path)
     if spec.HasField("dnsConfig") or spec.dnsPolicy == "None":
-        _validate_dns_config(errors.lenient, spec, f"{path}.dnsConfig")
+        _validate_dns_config(errors, spec, f"{path}.dnsConfig")
     validate_pod_security(errors, spec, path)
     contexts = (each.securityContext for each in (*spec.initContainers, *spec.containers))
     has_os_settings = spec.HasField("os") or spec.securityContext.HasField("windowsOptions")
     if has_os_settings or any(context.HasField("windowsOptions") for context in contexts):
-        validate_operating_system(errors.lenient, spec, path)
+        validate_operating_system(errors, spec, path)
     validate_resource_list(errors, spec.overhead, f"{path}.overhead")
     if spec.HasField("resources"):
         validate_pod_resources(errors, spec, path)
     if spec.resourceClaims:
-        _validate_resource_claims(errors.lenient, spec, f"{path}.resourceClaims")
+        _validate_resource_claims(errors, spec, f"{path}.resourceClaims")
     for index, gate in enumerate(spec.readinessGates):
         errors.check(
             f"{path}.readinessGates[{index}].conditionType", gate.conditionType, names.qualified_name
@@ -154,13 +148,7 @@ def _validate_containers(
             if container.name:
                 errors.unique(f"{item_path}.name", container.name, seen)
             validate_container(errors, container, item_path, spec, volumes, is_init=field == "initContainers")
-            if spec.restartPolicy == "Never":
-                for number, policy in enumerate(container.resizePolicy):
-                    if policy.restartPolicy == "RestartContainer" and not container.restartPolicy:
-                        policy_path = f"{item_path}.resizePolicy[{number}].restartPolicy"
-                        policy_errors = errors.with_kubernetes_path(policy_path, f"{item_path}.resizePolicy")
-                        detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
-                        policy_errors.invalid(policy_path, policy.restartPolicy, detail)
+            _validate_resize_restarts(errors, container, item_path, spec, is_init=field == "initContainers")
     host_ports = set[tuple[int, str, str]]()
     for index, container in enumerate(spec.containers):
         for number, port in enumerate(container.ports):
@@ -172,7 +160,33 @@ def _validate_containers(
                 host_ports.add(key)
                 if spec.hostNetwork and port.hostPort != port.containerPort:
                     why = "must match `containerPort` when `hostNetwork` is true"
-                    errors.lenient.invalid(item_path, port.hostPort, why)
+                    errors.invalid(item_path, port.hostPort, why)
+
+
+def _validate_resize_restarts(
+    errors: FieldErrors, container: core.Container, path: str, spec: core.PodSpec, *, is_init: bool
+) -> None:
+    """Checks that only a container that can be restarted has the resize policy RestartContainer."""
+    for index, policy in enumerate(container.resizePolicy):
+        if policy.restartPolicy != "RestartContainer":
+            continue
+        policy_path = f"{path}.resizePolicy[{index}].restartPolicy"
+        if spec.restartPolicy == "Never" and not container.restartPolicy:
+            policy_errors = errors.with_kubernetes_path(policy_path, f"{path}.resizePolicy")
+            detail = "must be 'NotRequired' when `restartPolicy` is 'Never'"
+            policy_errors.invalid(policy_path, policy.restartPolicy, detail)
+        if is_init and container.restartPolicy != "Always":
+            detail = "must not be set to 'RestartContainer' for non-sidecar initContainers"
+            errors.invalid(policy_path, policy.restartPolicy, detail)
+
+
+def _validate_hostname_override(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
+    for field in ("setHostnameAsFQDN", "hostNetwork"):
+        if getattr(spec, field):
+            errors.forbidden(path, f"may not be specified when {field} is true")
+    if len(spec.hostnameOverride) > dns.HOSTNAME_MAX:
+        errors.too_long(path, dns.HOSTNAME_MAX)
+    errors.check(path, spec.hostnameOverride, names.dns_subdomain)
 
 
 def _validate_names(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
@@ -186,11 +200,11 @@ def _validate_names(errors: FieldErrors, spec: core.PodSpec, path: str) -> None:
     ):
         if value:
             errors.check(f"{path}.{field}", value, check)
+    if spec.HasField("hostnameOverride"):
+        _validate_hostname_override(errors, spec, f"{path}.hostnameOverride")
     errors.check_if_set(path, spec, "runtimeClassName", names.dns_subdomain)
     for index, alias in enumerate(spec.hostAliases):
-        # Release 0.4.0 rejected a missing IP, but accepted a malformed one.
-        ip_errors = errors.lenient if alias.ip else errors
-        ip_errors.check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_problem)
+        errors.check(f"{path}.hostAliases[{index}].ip", alias.ip, ip_field_problem)
         for number, hostname in enumerate(alias.hostnames):
             errors.check(f"{path}.hostAliases[{index}].hostnames[{number}]", hostname, names.dns_subdomain)
 
@@ -210,7 +224,7 @@ def _validate_dns_config(errors: FieldErrors, spec: core.PodSpec, path: str) -> 
         )
         errors.invalid(f"{path}.searches", list(config.searches), why)
     for index, server in enumerate(config.nameservers):
-        errors.check(f"{path}.nameservers[{index}]", server, ip_problem)
+        errors.check(f"{path}.nameservers[{index}]", server, ip_field_problem)
     for index, domain in enumerate(config.searches):
         errors.check(f"{path}.searches[{index}]", domain, names.search_domain)
     for index, option in enumerate(config.options):

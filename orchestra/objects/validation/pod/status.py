@@ -7,7 +7,7 @@ iterate faster.
 from orchestra.objects import names
 from orchestra.objects.pods.phases import PHASES
 from orchestra.objects.pods.readiness import AGENT_CONDITIONS
-from orchestra.objects.validation.addresses import family_of, ip_problem
+from orchestra.objects.validation.addresses import family_of, ip_field_problem
 from orchestra.objects.validation.ports import validate_port_number
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import core
@@ -19,12 +19,15 @@ def validate_pod_status_update(errors: FieldErrors, new: core.Pod, old: core.Pod
     errors.one_of("status.phase", status.phase, PHASES)
     if status.nominatedNodeName:
         errors.check("status.nominatedNodeName", status.nominatedNodeName, names.dns_subdomain)
+    if old.spec.nodeName and status.nominatedNodeName not in ("", old.status.nominatedNodeName):
+        errors.forbidden(
+            "status.nominatedNodeName", "may not be set on pods that are already bound to a node"
+        )
     if status.podIP:
-        errors.check("status.podIP", status.podIP, ip_problem)
+        errors.check("status.podIP", status.podIP, ip_field_problem)
     _validate_totals(errors, status, old.status)
-    lenient = errors.lenient
-    _validate_addresses(lenient, status)
-    lenient.at_least("status.observedGeneration", status.observedGeneration, 0)
+    _validate_addresses(errors, status)
+    errors.at_least("status.observedGeneration", status.observedGeneration, 0)
     old_condition_types = {condition.type for condition in old.status.conditions[:]}
     for index, condition in enumerate(status.conditions[:]):
         # The condition types that the agent sets are known to be valid.
@@ -71,7 +74,7 @@ def _validate_addresses(errors: FieldErrors, status: core.PodStatus) -> None:
             # This is the usual case, with at most one address.
             continue
         for index, address in enumerate(addresses):
-            errors.check(f"status.{field}s[{index}]", address, ip_problem)
+            errors.check(f"status.{field}s[{index}]", address, ip_field_problem)
         if len(set(map(family_of, addresses))) < len(addresses):
             errors.invalid(
                 f"status.{field}s", addresses, "may specify no more than one IP for each IP family"

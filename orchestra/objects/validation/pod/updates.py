@@ -32,7 +32,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     """
     _validate_fencing_annotation(errors, new, old)
     if new.metadata.annotations != old.metadata.annotations:
-        validate_annotations_update(errors.lenient, new.metadata.annotations, old.metadata.annotations)
+        validate_annotations_update(errors, new.metadata.annotations, old.metadata.annotations)
         # Docker options are immutable like the spec that they extend. Pod Security relies on that.
         if new.metadata.annotations.get(DOCKER_OPTIONS) != old.metadata.annotations.get(DOCKER_OPTIONS):
             why = "may not be added, changed or removed: replace the pod"
@@ -45,8 +45,7 @@ def validate_pod_update(errors: FieldErrors, new: core.Pod, old: core.Pod) -> No
     if old.spec.nodeName and new.spec.nodeName != old.spec.nodeName:
         errors.immutable("spec.nodeName", new.spec.nodeName)
     elif new.spec.nodeName != old.spec.nodeName:
-        # Assigning a node by an update, instead of a Binding, is only a warning over gRPC.
-        _forbid_change(errors.lenient, "spec.nodeName")
+        _forbid_change(errors, "spec.nodeName")
     _copy_scalar(reverted, old.spec, "nodeName")
     _validate_deadline(errors, new.spec, old.spec)
     _copy_scalar(reverted, old.spec, "activeDeadlineSeconds")
@@ -162,16 +161,10 @@ def _revert_images(errors: FieldErrors, reverted: core.PodSpec, old: core.PodSpe
 def _validate_tolerations_kept(errors: FieldErrors, new: core.PodSpec, old: core.PodSpec) -> None:
     """Checks that no toleration is removed or changed, except for its tolerationSeconds."""
     new_tolerations = {(each.key, each.operator, each.value, each.effect) for each in new.tolerations}
-    # An empty operator means Equal. Kubernetes still rejects a change between the two, but Orchestra 0.4.0
-    # accepted it, so that error goes to `errors.lenient`.
-    normalized = {
-        (key, operator or "Equal", value, effect) for key, operator, value, effect in new_tolerations
-    }
     for each in old.tolerations:
         if (each.key, each.operator, each.value, each.effect) not in new_tolerations:
-            is_equivalent = (each.key, each.operator or "Equal", each.value, each.effect) in normalized
             why = "existing toleration can not be modified except its tolerationSeconds"
-            (errors.lenient if is_equivalent else errors).forbidden("spec.tolerations", why)
+            errors.forbidden("spec.tolerations", why)
             return
 
 

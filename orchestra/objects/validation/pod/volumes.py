@@ -35,22 +35,18 @@ def validate_volumes(errors: FieldErrors, spec: core.PodSpec, path: str) -> dict
         errors.forbidden(
             f"{path}.volumes", f"may select trust bundles by signer at most {_SIGNER_SELECTIONS_MAX} times"
         )
-    mounted = {mount.name for each in (*spec.initContainers, *spec.containers) for mount in each.volumeMounts}
     types: dict[str, str] = {}
     for index, volume in enumerate(spec.volumes):
         item_path = f"{path}.volumes[{index}]"
-        # Orchestra 0.4.0 ran a pod with an invalid volume if no container mounted that volume. For such a
-        # volume, the rules added since are lenient.
-        ran_in_0_4 = volume.name not in mounted
         if errors.check_required(f"{item_path}.name", volume.name, names.dns_label) and volume.name in types:
             errors.duplicate(f"{item_path}.name", volume.name)
-        types[volume.name] = validate_source(errors, volume.volumeSource, item_path, ran_in_0_4=ran_in_0_4)
+        types[volume.name] = validate_source(errors, volume.volumeSource, item_path)
         for field, source in volume.volumeSource.ListFields():
             _validate_pod_only_source(errors, field.name, source, f"{item_path}.{field.name}")
         iscsi = volume.volumeSource.iscsi
         if iscsi.HasField("initiatorName") and len(f"{volume.name}:{iscsi.targetPortal}") > 64:
             why = "NAME:TARGETPORTAL must have at most 64 characters if iscsi.initiatorName is specified"
-            errors.lenient.invalid(f"{item_path}.name", volume.name, why)
+            errors.invalid(f"{item_path}.name", volume.name, why)
     return types
 
 
@@ -69,7 +65,7 @@ def validate_ephemeral_claims(errors: FieldErrors, pod: core.Pod) -> None:
                 errors.invalid(f"spec.volumes[{index}].name", volume.name, why)
         elif name in claim_names:
             why = "must not reference a PVC that gets created for an ephemeral volume"
-            errors.lenient.invalid(f"spec.volumes[{index}].persistentVolumeClaim.claimName", name, why)
+            errors.invalid(f"spec.volumes[{index}].persistentVolumeClaim.claimName", name, why)
 
 
 def _validate_pod_only_source(errors: FieldErrors, name: str, source: Any, path: str) -> None:
@@ -97,8 +93,7 @@ def _validate_claim_template(errors: FieldErrors, source: core.EphemeralVolumeSo
     if not source.HasField("volumeClaimTemplate"):
         errors.required(path)
         return
-    validate_template_metadata(errors.lenient, source.volumeClaimTemplate.metadata, f"{path}.metadata")
-    # These errors are not lenient, because a pod with an invalid claim spec could never start.
+    validate_template_metadata(errors, source.volumeClaimTemplate.metadata, f"{path}.metadata")
     validate_claim_spec(errors, source.volumeClaimTemplate.spec, f"{path}.spec")
 
 
@@ -165,7 +160,7 @@ def _validate_projected(errors: FieldErrors, source: core.ProjectedVolumeSource,
             )
             if not _TOKEN_SECONDS_MIN <= token.expirationSeconds <= _TOKEN_SECONDS_MAX:
                 why = "may not specify a duration less than 10 minutes, or larger than 2^32 seconds"
-                errors.lenient.invalid(f"{token_path}.expirationSeconds", token.expirationSeconds, why)
+                errors.invalid(f"{token_path}.expirationSeconds", token.expirationSeconds, why)
         for file_path in files:
             if file_path in seen:
                 errors.with_kubernetes_path(item_path, path).invalid(

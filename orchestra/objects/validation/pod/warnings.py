@@ -9,7 +9,7 @@ from functools import lru_cache
 from orchestra.base.errors import Violation
 from orchestra.objects.pods import restrictions
 from orchestra.objects.pods.capabilities import CAPABILITIES, normalize_capability
-from orchestra.objects.pods.dns import HOSTNAME_MAX, is_hostname, is_single_word
+from orchestra.objects.pods.dns import is_single_word
 from orchestra.objects.pods.token_volume import encode_for_cache
 from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.validation.addresses import ip_warnings
@@ -79,8 +79,6 @@ def _spec_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
             yield from fractional_byte_warnings(container.resources, f"{item_path}.resources")
             yield from _security_warnings(spec, container, item_path)
             yield from _handler_warnings(container, item_path)
-            if field == "initContainers" and container.restartPolicy != "Always":
-                yield from _init_resize_warnings(container, item_path)
     yield from _port_warnings(spec, path)
     yield from _scheduling_warnings(spec, path)
     yield from _name_and_dns_warnings(spec, path)
@@ -105,14 +103,6 @@ def _handler_warnings(container: core.Container, path: str) -> Iterator[Violatio
         for name in ("postStart", "preStop"):
             if getattr(container.lifecycle, name).httpGet.protocol not in ("", "HTTP1"):
                 yield Violation(f"{path}.lifecycle.{name}.httpGet.protocol", only_http1)
-
-
-def _init_resize_warnings(container: core.Container, path: str) -> Iterator[Violation]:
-    """Warns of a policy that Kubernetes rejects for an init container that is no sidecar."""
-    for index, policy in enumerate(container.resizePolicy):
-        if policy.restartPolicy == "RestartContainer":
-            message = "an init container with this policy cannot be resized: use NotRequired"
-            yield Violation(f"{path}.resizePolicy[{index}].restartPolicy", message)
 
 
 def _port_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]:
@@ -157,8 +147,6 @@ def _volume_warnings(volume: core.Volume, path: str) -> Iterator[Violation]:
         if field.name not in _SUPPORTED_VOLUMES:
             yield unavailable_volume_warning(path, field.name)
     yield from overlap_warnings(volume, path)
-    if source.HasField("image") and not source.image.reference:
-        yield Violation(f"{path}.image.reference", "no pod can be created: it is required")
     claim = source.ephemeral.volumeClaimTemplate.spec
     yield from fractional_byte_warnings(
         claim.resources, f"{path}.ephemeral.volumeClaimTemplate.spec.resources"
@@ -206,7 +194,7 @@ def _is_fractional(quantity: str) -> bool:
     try:
         return parse_quantity(quantity).milli() % 1000 != 0
     except ValueError:
-        # A malformed quantity can get this far: validation skips some, such as a volume claim's limits.
+        # A stored object may have a malformed quantity.
         return False
 
 
@@ -288,9 +276,3 @@ def _name_and_dns_warnings(spec: core.PodSpec, path: str) -> Iterator[Violation]
     for index, option in enumerate(spec.dnsConfig.options):
         if option.name and not is_single_word(option.name + option.value):
             yield Violation(f"{path}.dnsConfig.options[{index}]", "it is ignored, because it has whitespace")
-    if spec.hostnameOverride and not is_hostname(spec.hostnameOverride):
-        message = f"this is no DNS name of at most {HOSTNAME_MAX} characters, and is ignored"
-        yield Violation(f"{path}.hostnameOverride", message)
-    for field in ("setHostnameAsFQDN", "hostNetwork"):
-        if spec.hostnameOverride and getattr(spec, field):
-            yield Violation(f"{path}.hostnameOverride", f"may not be specified when {field} is true")

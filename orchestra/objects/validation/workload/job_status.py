@@ -30,19 +30,15 @@ def validate_job_status(errors: FieldErrors, new: batch.Job, old: batch.Job) -> 
     old_conditions = _true_conditions(old_status)
     for name in (*_TERMINAL_CONDITIONS, jobs.FAILURE_TARGET, jobs.SUCCESS_CRITERIA_MET):
         if name in old_conditions and name not in new_conditions:
-            condition_errors = errors if name in _TERMINAL_CONDITIONS else errors.lenient
-            condition_errors.invalid("status.conditions", name, f"the condition {name} is final")
+            errors.invalid("status.conditions", name, f"the condition {name} is final")
     if new_conditions.issuperset(_TERMINAL_CONDITIONS):
         errors.invalid(
             "status.conditions", sorted(new_conditions), "a job cannot be both Complete and Failed"
         )
-    # An inconsistency that the stored status already has must not block updates.
-    old_contradictions = set(_contradictions(old))
     for field, why in _contradictions(new):
-        if (field, why) not in old_contradictions:
-            # The message has the form `Invalid value: VALUE: why`. It shows "…" instead of the real value.
-            errors.lenient.invalid(f"status.{field}", "…", why)
-    _validate_progress(errors.lenient, new, old_status)
+        # The message has the form `Invalid value: VALUE: why`. It shows "…" instead of the real value.
+        errors.invalid(f"status.{field}", "…", why)
+    _validate_progress(errors, new, old_status)
 
 
 def _true_conditions(status: batch.JobStatus) -> set[str]:
@@ -56,7 +52,7 @@ def _validate_indexes(errors: FieldErrors, spec: batch.JobSpec, field: str, text
         errors.invalid(f"status.{field}", text, str(problem))
         return
     if len(indexes.below(spec.completions if jobs.is_indexed(spec) else 0)) < len(indexes):
-        errors.lenient.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
+        errors.invalid(f"status.{field}", text, "must be below the completions of an indexed job")
 
 
 def _contradictions(job: batch.Job) -> Iterator[tuple[str, str]]:

@@ -44,7 +44,7 @@ def validate_job_spec(errors: FieldErrors, spec: batch.JobSpec, path: str) -> No
     errors.one_of_if_set(path, spec, "podReplacementPolicy", policies)
     errors.check_if_set(path, spec, "managedBy", _managed_by_problem)
     if len(spec.managedBy) > names.LABEL_LENGTH_MAX:
-        errors.lenient.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
+        errors.too_long(f"{path}.managedBy", names.LABEL_LENGTH_MAX)
     _validate_template(errors, spec, f"{path}.template")
     _validate_index_fields(errors, spec, path)
     errors.max_items(f"{path}.podFailurePolicy.rules", len(spec.podFailurePolicy.rules), _RULES_MAX)
@@ -84,7 +84,7 @@ def _validate_index_fields(errors: FieldErrors, spec: batch.JobSpec, path: str) 
         )
     is_large = spec.completions > _INDEXES_MAX
     if is_large and spec.HasField("backoffLimitPerIndex"):
-        errors.lenient.between(f"{path}.parallelism", spec.parallelism, 0, _LARGE_JOB_FAILED_INDEXES_MAX)
+        errors.between(f"{path}.parallelism", spec.parallelism, 0, _LARGE_JOB_FAILED_INDEXES_MAX)
     if spec.HasField("maxFailedIndexes"):
         limit = _LARGE_JOB_FAILED_INDEXES_MAX if is_large else spec.completions
         if spec.maxFailedIndexes > limit:
@@ -121,9 +121,7 @@ def _validate_success_rule(
         errors.invalid(f"{path}.succeededIndexes", rule.succeededIndexes, "must be less than completions")
     limit = len(indexes) or completions
     if rule.HasField("succeededIndexes") and rule.succeededCount and not rule.succeededIndexes:
-        errors.lenient.invalid(
-            f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index"
-        )
+        errors.invalid(f"{path}.succeededCount", rule.succeededCount, "succeededIndexes names no index")
     if rule.HasField("succeededCount") and not 0 <= rule.succeededCount <= limit:
         errors.invalid(f"{path}.succeededCount", rule.succeededCount, f"must be between 0 and {limit}")
 
@@ -154,7 +152,7 @@ def _validate_exit_codes(
     if not codes.values:
         errors.invalid(f"{path}.values", [], "at least one value is required")
     elif sorted(codes.values) != list(codes.values):
-        errors.lenient.invalid(f"{path}.values", list(codes.values), "must be ordered")
+        errors.invalid(f"{path}.values", list(codes.values), "must be ordered")
     errors.max_items(f"{path}.values", len(codes.values), _EXIT_CODE_COUNT_MAX)
     seen: set[int] = set()
     for index, code in enumerate(codes.values):

@@ -83,7 +83,7 @@ def validate_status_counts(errors: FieldErrors, status: _Status, old: _Status) -
         # Each kind has only some of these fields.
         count = getattr(status, name, 0)
         if count > status.replicas:
-            errors.lenient.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
+            errors.invalid(f"status.{name}", count, "cannot be greater than status.replicas")
     validate_collision_count(errors, status, old)
     if status.readyReplicas > status.replicas:
         errors.invalid("status.readyReplicas", status.readyReplicas, "cannot be greater than status.replicas")
@@ -99,7 +99,7 @@ def validate_collision_count(errors: FieldErrors, status: object, old: object) -
     """Checks that collisionCount does not decrease. Not every kind's status has that field."""
     count = getattr(status, "collisionCount", 0)
     if count < getattr(old, "collisionCount", 0):
-        errors.lenient.invalid("status.collisionCount", count, "cannot be decremented")
+        errors.invalid("status.collisionCount", count, "cannot be decremented")
 
 
 def validate_int_or_percent(errors: FieldErrors, int_or_percent: meta.IntOrString, path: str) -> int | None:

@@ -6,7 +6,6 @@ They find the caller in the context variable `CALLER`. A right is one verb on on
 
 import asyncio
 from collections.abc import Collection, Sequence
-from ipaddress import ip_address
 from itertools import islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -35,15 +34,11 @@ from orchestra.objects.kinds import (
     ROLE,
     ROLE_BINDING,
     SECRET,
-    SERVICE,
-    SERVICE_CIDR,
     ApiObject,
     Kind,
 )
 from orchestra.objects.kinds.families import RoleBindingLike
-from orchestra.objects.network.cluster_ips import addresses_of
 from orchestra.objects.network.endpoint_weights import BACKEND_NAMESPACE, backend_namespace_of
-from orchestra.objects.network.ranges import comma_separated, service_networks
 from orchestra.objects.pods.admission.pod_security import (
     LABEL_PREFIX,
     PRIVILEGED,
@@ -55,6 +50,7 @@ from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN, DEPLOYERS, DO
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
 from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
+from orchestra.security.access.admission.restores import ForeignRevisions, RestoredObjects
 from orchestra.security.access.admission.validating_policies import ReadableParameters
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
@@ -70,7 +66,7 @@ from orchestra.store.objects.encoding import with_expanded_fields
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleLike
-    from orchestra.pb import certificates, core, discovery
+    from orchestra.pb import certificates, discovery
 
 # How many single rights `NoEscalation` checks in one role. The role `admin` has about 400.
 _RIGHTS_MAX: Final = 5000
@@ -97,7 +93,8 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         RecordedDeployers(gate, store),
         TrustedFilesOrigin(gate, store),
         PodSecurityWarnings(gate, store),
-        OutOfRangeAddressWarning(gate, store),
+        RestoredObjects(gate),
+        ForeignRevisions(gate),
     )
 
 
@@ -471,28 +468,6 @@ class ClaimStatusRights(_CallerPlugin):
         for options, violation in needed_rights(caller.user, verb, request.obj, request.existing):
             if not any([await caller.may(each) for each in options]):
                 raise invalid(RESOURCE_CLAIM.kind, request.name, [violation])
-
-
-class OutOfRangeAddressWarning(_CallerPlugin):
-    """Warns of a cluster IP outside of the service range.
-
-    The REST API rejects such a Service, as Kubernetes does, but Orchestra's own gRPC API accepts it.
-    """
-
-    kinds = (SERVICE,)
-
-    async def admit(self, request: "Request[core.Service]") -> None:
-        new = request.obj
-        old = request.old
-        for address in (each for each in addresses_of(new) if each not in addresses_of(old)):
-            cidrs = self._gate.authorizer.cache(SERVICE_CIDR)
-            await cidrs.wait_revision(self._store.revision)
-            networks = service_networks(cidrs.list())
-            if networks and not any(ip_address(address) in each for each in networks):
-                CALLER.get().warn(
-                    f"the cluster IP {address} is outside of the service range {comma_separated(networks)}: "
-                    "it hides any machine with that address from pods and nodes"
-                )
 
 
 def _describe_right(right: Attributes) -> str:

@@ -131,9 +131,7 @@ def _stores_metadata(request: Request) -> bool:
     In Kubernetes' REST API, even a status update can change labels and annotations. In Orchestra's own gRPC
     API, a status update stores only the status.
     """
-    # `strict` asks for exactly Kubernetes' behavior. For the kinds checked here, only REST requests set it.
-    is_rest_request = request.write_options.strict
-    return not request.subresource or is_rest_request
+    return not request.subresource or request.write_options.subresource_writes_metadata
 
 
 def _changed_keys(new: Mapping[str, str], old: Mapping[str, str]) -> list[str]:
@@ -161,7 +159,7 @@ def _node_refusal(node: str, request: Request[core.Node]) -> str:
         return f"is not allowed to modify labels: {labels}"
     if request.subresource:
         # The checks below are needless. A status write never stores the spec, and even over REST it ignores
-        # changes to annotations with _MASTERS_PREFIX (see `write_metadata` in `objects/generic/strict.py`).
+        # changes to annotations with _MASTERS_PREFIX (see `write_metadata` in `objects/generic/requests.py`).
         return ""
     # Kubernetes has neither of the next two rules. A node that chose its podCIDRs could attract the traffic
     # for other nodes' pods, and the masters trust the annotations with _MASTERS_PREFIX.

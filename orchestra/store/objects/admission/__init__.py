@@ -42,6 +42,7 @@ from orchestra.store.objects.admission.plugins.pods import (
     PriorityClassRules,
 )
 from orchestra.store.objects.admission.plugins.quotas import LimitRanger
+from orchestra.store.objects.admission.plugins.stored_templates import DerivedEndpoints, StoredTemplates
 from orchestra.store.objects.admission.plugins.volumes import (
     ClaimClass,
     ClaimResize,
@@ -66,6 +67,8 @@ def built_in_plugins(
     """
     return (
         NamespaceLifecycle(lookups),
+        DerivedEndpoints(),
+        StoredTemplates(lookups),
         LimitRanger(lookups),
         # Kubernetes' DefaultTolerationSeconds.
         DefaultTolerations(),

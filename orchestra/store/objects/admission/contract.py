@@ -1,6 +1,8 @@
 """The interface of admission plugins (`Plugin`), and the write request that they see (`Request`).
 
-A plugin's `mutate` runs before validation, `admit` after it, and `after_commit` once the object is stored.
+A plugin's `mutate` runs before validation, `excuse` if that fails, `admit` after it, and `after_commit` once
+the object is stored.
+
 This module also has the helpers that move CPU-heavy steps on large objects into a thread. A "pure" step is a
 function that does no I/O and touches no shared state.
 """
@@ -153,17 +155,6 @@ class Request(Generic[ObjectT_co]):
         """Warns about an effect of the written object, unless the write fails. A dry run gets it too."""
         self.held_warnings += (warning,)
 
-    def refuse_if_strict(self, why: str) -> None:
-        """Reports a problem that Kubernetes refuses, but that Orchestra 0.4.0 accepted.
-
-        Writes through the REST API, and writes of custom objects through Orchestra's own gRPC API, are
-        strict, and fail with Forbidden. Other gRPC writes and those of Orchestra's controllers succeed, so
-        that what worked with that release still works. A gRPC client gets `why` as a warning.
-        """
-        if self.write_options.strict:
-            raise self.forbidden(why)
-        self.write_options.warn(why)
-
 
 class Plugin(Generic[ObjectT]):
     """One admission rule. It is called only for the writes that its class attributes select.
@@ -195,6 +186,10 @@ class Plugin(Generic[ObjectT]):
     async def mutate_again(self, request: Request[ObjectT]) -> None:
         """Changes the object once more, after a webhook has patched it."""
         await self.mutate(request)
+
+    async def excuse(self, request: Request[ObjectT], violations: list[Violation]) -> list[Violation]:
+        """Returns the violations without those that the write only copies from something that is stored."""
+        return violations
 
     async def admit(self, request: Request[ObjectT]) -> None:
         """Checks the validated object as it will be stored, and adds any reservations to the request."""

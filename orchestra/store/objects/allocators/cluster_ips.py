@@ -93,14 +93,10 @@ class ClusterIpAllocator:
         self._rng = rng
         self._prepare_create = prepare_create
 
-    async def plan(
-        self, new: core.Service, old: core.Service | None, *, strict: bool = False
-    ) -> ReservationSet:
+    async def plan(self, new: core.Service, old: core.Service | None) -> ReservationSet:
         """Sets the IP families and addresses of `new` in place. Returns the reservations to commit.
 
-        With `strict`, it refuses a requested address outside of the service ranges, as Kubernetes does.
-        Orchestra's own gRPC API does not set it, and so accepts such an address. Raises: Invalid; Forbidden
-        when all addresses are taken.
+        Raises: Invalid, also for an address outside of the service ranges; Forbidden when all are taken.
         """
         if old is not None and _allocation_fields(new.spec) == _allocation_fields(old.spec):
             return NO_RESERVATIONS
@@ -118,7 +114,7 @@ class ClusterIpAllocator:
                 hint = f"leave it out, or use an address of {comma_separated(networks)}"
                 if why := rules.why_address_forbidden(new, address, ranges):
                     errors.invalid(address_path(index), address, f"{why}: {hint}")
-                elif strict and not any(ip_address(address) in each for each in networks):
+                elif not any(ip_address(address) in each for each in networks):
                     why = f"failed to allocate IP {address}: {_OUT_OF_RANGE_MESSAGE}: {hint}"
                     errors.invalid("spec.clusterIPs", list(rules.addresses_of(new)), why)
             if errors.violations:

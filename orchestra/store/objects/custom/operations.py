@@ -16,7 +16,7 @@ from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_byt
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.copying import copy_field, copy_of
 from orchestra.objects.custom import CustomVersion, rules
-from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.generic import lifecycle, requests
 from orchestra.objects.generic.validation import validate_create, validate_status_update, validate_update
 from orchestra.objects.ownership import recording
 from orchestra.pb.custom import CustomObject
@@ -47,7 +47,7 @@ class _CustomWrite(WriteRequest[CustomObject]):
         self.version = version
         self.converter = converter
         self.stored = stored
-        if self.write_options.strict and self.obj.schemaHash == version.schema_hash:
+        if self.write_options.manager and self.obj.schemaHash == version.schema_hash:
             # The content was already settled when the client's request was decoded, to report unknown fields.
             self._settled = self.obj.content
         return self
@@ -75,8 +75,6 @@ class _CustomWrite(WriteRequest[CustomObject]):
         for each in self.version.normalize(obj):
             if each.reason != UNKNOWN:
                 raise BadRequest(f'{self.version.singular} "{self.name}": {each.violation()}')
-            if not self.write_options.strict:
-                self.write_options.warn(str(each.violation()))
         self._settled = obj.content
 
     def default_again(self) -> None:
@@ -180,8 +178,7 @@ class CustomUpdate(_CustomWrite, UpdateWrite[CustomObject]):
         self.set_defaults()
         wanted = self.obj
         old = self.old
-        if self.write_options.strict:
-            strict.check_update(wanted, old, self._strategy_subresource)
+        requests.check_update(wanted, old, self._strategy_subresource)
         if self.subresource == "status":
             given = wanted.metadata
             lifecycle.check_same_object(self.kind, old.metadata, given.uid, given.resourceVersion)

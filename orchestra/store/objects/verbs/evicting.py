@@ -107,9 +107,9 @@ class Evictor:
                 # `prepare` is called only to raise an error if the DeleteOptions' preconditions fail. A
                 # caller that meant another pod of this name should get that error, and not wait for a budget.
                 request.prepare(self._clock.wall_ns())
-                if write_options.strict:
+                if write_options.kubernetes_wording:
                     # Kubernetes' clients compare the exact message, and would retry by themselves if the
-                    # response had a Retry-After. Callers that are not strict get the detailed error.
+                    # response had a Retry-After. Other callers get the detailed error.
                     raise TooManyRequests(f"{_REFUSED}.", violations=error.violations) from None
                 raise
         return request

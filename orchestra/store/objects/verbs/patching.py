@@ -1,7 +1,4 @@
-"""Computes the result of a patch or of a client-side apply, on the JSON form of an object. It does no I/O.
-
-`write_options.strict` is unrelated to the value "Strict" of `write_options.unknown_fields`.
-"""
+"""Computes the result of a patch or of a client-side apply, on the JSON form of an object. It does no I/O."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, cast
@@ -23,7 +20,7 @@ from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic.strict import check_same_name, wrong_kind
+from orchestra.objects.generic.requests import check_same_name, wrong_kind
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.resources import Resource
@@ -38,7 +35,6 @@ from orchestra.objects.patches import (
     three_way_merge,
 )
 from orchestra.objects.patches.operations import unknown_operation_fields
-from orchestra.objects.patches.strategic import is_directive
 from orchestra.objects.strategies.secret import fold_string_data
 from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
@@ -140,8 +136,7 @@ def patched_scale(
     scale = _apply_patch(
         scale_of(old, write_options.resource), _SCALE_TYPE, patch_type, patch, write_options, parse_problems
     )
-    if write_options.strict:
-        check_same_name(scale.metadata, old.metadata)
+    check_same_name(scale.metadata, old.metadata)
     return with_scale(old, scale, current_replicas=None, version=write_options.resource)
 
 
@@ -154,7 +149,7 @@ def _apply_patch(
     parse_problems: Sequence[str],
 ) -> Any:
     """Applies a patch to `old`, whose apiVersion and kind are `type_`."""
-    document = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type, write_options)}
+    document = {"apiVersion": type_[0], "kind": type_[1], **_json_to_patch(old, patch_type)}
     if patch_type == "json":
         # An operation such as adding /spec/replicas needs its parent to exist, even if that is empty.
         for part in ("spec", "status"):
@@ -174,22 +169,17 @@ def _apply_patch(
         body = dict(with_explicit_reset(body))
         stated = body.pop("apiVersion", None), body.pop("kind", None)
         _check_type(old, stated, type_, patch_type, write_options)
-    elif write_options.strict and patch_type == "merge":
+    elif patch_type == "merge":
         raise BadRequest("error decoding patch: a merge patch is a JSON object")
     reports_unknown_fields = write_options.unknown_fields != "Ignore"
-    decoded = decode(type(old), body, strict=reports_unknown_fields, null_items=write_options.strict)
+    decoded = decode(type(old), body, strict=reports_unknown_fields, null_items=True)
     problems = [*decoded.problems]
-    if patch_type == "strategic" and not write_options.strict:
-        # Keys such as `$patch` are instructions for the merge, which may leave them in its result. They are
-        # not reported as unknown fields.
-        problems = [each for each in problems if not (each.path and is_directive(str(each.path[-1])))]
     if schema_of(type(old)).is_custom:
         problems += cast("Any", write_options.resource).normalize(decoded.message)
     if problems or parse_problems:
         _report_problems(problems, parse_problems, type_[1], old.metadata.name, write_options)
-    if write_options.strict:
-        # Go cannot tell most zero values from unset fields, so Kubernetes drops them.
-        clear_zeros(decoded.message)
+    # Go cannot tell most zero values from unset fields, so Kubernetes drops them.
+    clear_zeros(decoded.message)
     return decoded.message
 
 
@@ -214,34 +204,27 @@ def _check_type(
         why = f'Invalid value: "{api_version!s:.100}": must be {type_[0]}'
         raise invalid(type_[1], name, [Violation("apiVersion", why)])
     why = f"a patch must not change apiVersion or kind of a {type_[1]}"
-    if (
-        write_options.strict
-        and patch_type == "strategic"
-        and isinstance(api_version, str)
-        and isinstance(kind, str)
-    ):
+    if patch_type == "strategic" and isinstance(api_version, str) and isinstance(kind, str):
         # Kubernetes decodes the result of a strategic merge patch as the URL's type, whatever type it states.
         return
-    if (api_version, kind) != type_:
-        raise invalid(type_[1], name, [Violation("patch", why)]) if write_options.strict else BadRequest(why)
-    if write_options.strict and is_custom and not all(stated):
+    if (api_version, kind) != type_ or (is_custom and not all(stated)):
         raise invalid(type_[1], name, [Violation("patch", why)])
-    # A strict patch must not remove apiVersion. The Scale subresource of a custom resource is exempt. Here
+    # A patch must not remove apiVersion. The Scale subresource of a custom resource is exempt. Here
     # `old` is then a Scale, so `is_custom` is false although the request addresses a custom resource.
     addresses_custom_resource = (
         write_options.resource is not None and not write_options.resource.stored.is_built_in
     )
-    if write_options.strict and not stated[0] and not addresses_custom_resource:
+    if not stated[0] and not addresses_custom_resource:
         raise BadRequest(why)
 
 
-def _json_to_patch(old: ApiObject, patch_type: str, write_options: WriteOptions) -> dict[str, Any]:
+def _json_to_patch(old: ApiObject, patch_type: str) -> dict[str, Any]:
     """Returns the JSON to apply a patch to.
 
     It includes managedFields only for a JSON patch, whose operations, such as `test`, can read them.
     """
     if patch_type == "json":
-        return (served_json if write_options.strict else to_json)(with_expanded_fields(old))
+        return served_json(with_expanded_fields(old))
     document = to_json(old, fill_required=False)
     document.get("metadata", {}).pop("managedFields", None)
     return document
@@ -257,14 +240,12 @@ def _report_problems(
     """Refuses a patched object that does not decode, and applies fieldValidation to other problems."""
     refuses_unknown = write_options.unknown_fields == "Strict"
     unknown = [each for each in problems if each.reason == UNKNOWN]
-    # Without `write_options.strict`, fieldValidation=Strict reports unknown fields here, together with the
-    # malformed ones. With it, they get Kubernetes' "strict decoding error" below.
-    if wrong := [
-        each for each in problems if each.reason != UNKNOWN or (refuses_unknown and not write_options.strict)
-    ]:
+    # An unknown field's own violation suggests the right spelling, which Kubernetes' wording below does not.
+    lists_unknown = refuses_unknown and not write_options.kubernetes_wording
+    if wrong := [each for each in problems if each.reason != UNKNOWN or lists_unknown]:
         raise invalid(kind, name, [each.violation() for each in wrong])
     messages = [*parse_problems, *(f'unknown field "{each.field}"' for each in unknown)][:FIELD_MESSAGES_MAX]
-    if refuses_unknown and write_options.strict:
+    if refuses_unknown:
         message = f"Invalid value: strict decoding error: {', '.join(messages)}"
         raise invalid(kind, name, [Violation("patch", message)])
     if write_options.unknown_fields != "Ignore":
@@ -362,6 +343,7 @@ def first_applied(obj: ObjectT, manifest: Mapping[str, Any]) -> ObjectT:
         # Merging the content into {} drops the null fields, because in an applied manifest null means to
         # remove a field.
         cast("custom.CustomObject", new).content = encoded_content(merge_patch({}, content_of(obj)))
+    new.metadata.ClearField("resourceVersion")
     new.metadata.annotations[LAST_APPLIED] = manifest["metadata"]["annotations"][LAST_APPLIED]
     return new
 

@@ -16,10 +16,11 @@ from orchestra.base.clock import Clock
 from orchestra.base.fast_frozen import fast_frozen
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.copying import copy_of
-from orchestra.objects.kinds import POD
+from orchestra.objects.kinds import POD, ApiObject
 from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Compare, KeyValue
+from orchestra.store.objects.options import WriteOptions
 from orchestra.store.objects.reservations import NO_RESERVATIONS
 from orchestra.store.objects.writes.chain import Retrier
 from orchestra.store.objects.writes.commit import Committer, WriteConflict, Written
@@ -60,12 +61,14 @@ class PodSeries:
     def __init__(
         self,
         template: core.Pod,
+        owner: ApiObject | None,
         retrier: Retrier,
         clock: Clock,
         new_uid: Callable[[], str],
         suffix: Callable[[], str],
     ) -> None:
         self._template = template
+        self._write_options = WriteOptions(made_from=owner)
         self._retrier = retrier
         self._clock = clock
         self._new_uid = new_uid
@@ -86,7 +89,12 @@ class PodSeries:
                 return self._copy(prototype, uid, suffix)
             self._prototype = None
             return _FullCreate(
-                POD, copy_of(self._template), uid=uid, name_suffix=suffix, on_admitted=self._save_prototype
+                POD,
+                copy_of(self._template),
+                write_options=self._write_options,
+                uid=uid,
+                name_suffix=suffix,
+                on_admitted=self._save_prototype,
             )
 
         return await self._retrier.create(request)

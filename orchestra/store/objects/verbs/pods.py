@@ -9,8 +9,8 @@ from functools import partial
 from typing import Final
 
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic import lifecycle, strict
-from orchestra.objects.kinds import NODE, POD, Kind
+from orchestra.objects.generic import lifecycle, requests
+from orchestra.objects.kinds import NODE, POD, ApiObject, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.pods.labels import topology_labels_for
 from orchestra.pb import core, meta, policy
@@ -32,12 +32,12 @@ _BINDINGS: Final = Resource(Kind(0, "Binding", "bindings"))
 class PodWriter(ApplyingWriter):
     """Adds the verbs for pods."""
 
-    def series(self, template: core.Pod) -> PodSeries:
-        """Returns a factory that creates many pods from one template.
+    def series(self, template: core.Pod, owner: ApiObject | None = None) -> PodSeries:
+        """Returns a factory that creates many pods from one template, which is made from `owner`.
 
         The caller must not change the template while it uses the factory.
         """
-        return PodSeries(template, self._retrier, self.clock, self.new_uid, self._suffix)
+        return PodSeries(template, owner, self._retrier, self.clock, self.new_uid, self._suffix)
 
     async def report_status(
         self, namespace: str, name: str, uid: str, status_after: Callable[[core.Pod], core.PodStatus | None]
@@ -166,14 +166,12 @@ class PodWriter(ApplyingWriter):
                 node = binding.target.name
                 added = binding.metadata.annotations
                 added_labels = binding.metadata.labels
-            # Both checks raise Conflict for another uid. The first has Kubernetes' message.
-            if write_options.strict:
-                strict.check_uid(POD, namespace, name, uid, old.metadata.uid)
-            lifecycle.check_same_object(POD, old.metadata, uid, resource_version)
+            requests.check_uid(POD, namespace, name, uid, old.metadata.uid)
+            lifecycle.check_same_object(POD, old.metadata, "", resource_version)
             bound = lifecycle.prepare_binding(old, node, now_ns=self.clock.wall_ns())
             if added:
                 # This skips privileged annotations, such as orchestra.dev/*, which a binding must not set.
-                strict.annotate(bound.metadata, added)
+                requests.annotate(bound.metadata, added)
             if added_labels:
                 bound.metadata.labels.update(added_labels)
             if own_annotations:

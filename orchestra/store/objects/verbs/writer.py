@@ -16,7 +16,7 @@ from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.uuids import uuid4_of
 from orchestra.objects.copying import copy_of
-from orchestra.objects.generic import lifecycle, strict
+from orchestra.objects.generic import lifecycle, requests
 from orchestra.objects.kinds import (
     EVENT,
     SERVICE,
@@ -214,11 +214,10 @@ class Writer:
 
         def make(old: ObjectT, write_options: WriteOptions) -> ObjectT:
             wanted = copy_of(obj)
-            if write_options.strict:
-                if wanted.metadata.resourceVersion == "0":
-                    wanted.metadata.ClearField("resourceVersion")
-                strict.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
-                strict.check_version_given(wanted)
+            if wanted.metadata.resourceVersion == "0":
+                wanted.metadata.ClearField("resourceVersion")
+            requests.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
+            requests.check_version_given(wanted)
             if not subresource:
                 keep_private(kind, wanted, old, write_options)
             return wanted
@@ -252,7 +251,7 @@ class Writer:
                 if subresource or not is_this_object or not strategy_of(kind).allows_create_on_update:
                     raise
             # There is no stored object, so this raises Conflict if `obj` has a uid.
-            strict.check_uid(kind, namespace, name, expected=obj.metadata.uid, found="")
+            requests.check_uid(kind, namespace, name, expected=obj.metadata.uid, found="")
             new = copy_of(obj)
             new.metadata.ClearField("resourceVersion")
             with suppress(AlreadyExists):

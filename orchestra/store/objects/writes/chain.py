@@ -18,7 +18,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 from orchestra.aio.backoff import Backoff
@@ -34,7 +34,7 @@ from orchestra.base.errors import (
     NotFound,
     PreconditionFailed,
     TooLarge,
-    invalid,
+    Violation,
     not_found,
     too_many_values,
 )
@@ -48,7 +48,6 @@ from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership import packing, recording
 from orchestra.objects.ownership.scopes import WriteScope
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
-from orchestra.objects.validation.causes import as_in_kubernetes
 from orchestra.store.mvcc.model import KeyValue
 from orchestra.store.objects.admission.contract import (
     DELETE,
@@ -76,6 +75,8 @@ from orchestra.store.objects.writes.operations import CreateWrite, UpdateWrite, 
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
+
+T = TypeVar("T")
 
 # Builds the request for one attempt from the stored object. It returns None if there is nothing to write.
 Attempt = Callable[[ObjectT], Awaitable[WriteRequest | None]]
@@ -140,8 +141,7 @@ class FieldManagers:
             subresource,
             self._clock.wall_ns() // NS_PER_SECOND,
             lambda api_version: self.resource_in_version(kind, api_version),
-            # A non-strict write to a subresource such as `status` ignores changes to the metadata.
-            writes_metadata=write_options.strict or subresource in ("", "scale"),
+            writes_metadata=write_options.subresource_writes_metadata or subresource in ("", "scale"),
         )
 
     def resource_in_version(self, kind: Kind, api_version: str) -> Resource | None:
@@ -156,10 +156,11 @@ class FieldManagers:
 class _PluginsByStep(NamedTuple):
     """The admission plugins for one kind, operation and subresource.
 
-    The fields have the plugins that override `mutate`, `admit` (validation) and `after_commit`, respectively.
+    The fields have the plugins that override `mutate`, `excuse`, `admit` and `after_commit`, respectively.
     """
 
     mutating: Sequence[Plugin[Any]]
+    excusing: Sequence[Plugin[Any]]
     admitting: Sequence[Plugin[Any]]
     notified: Sequence[Plugin[Any]]
 
@@ -201,6 +202,7 @@ class WriteChain:
             matching = [each for each in self._plugins if each.wants(kind, operation, subresource)]
             found = cached[operation, subresource] = _PluginsByStep(
                 [each for each in matching if type(each).mutate is not Plugin.mutate],
+                [each for each in matching if type(each).excuse is not Plugin.excuse],
                 [each for each in matching if type(each).admit is not Plugin.admit],
                 [each for each in matching if type(each).after_commit is not Plugin.after_commit],
             )
@@ -288,7 +290,7 @@ class WriteChain:
             is_changed = prepare() if request.kind.is_built_in else await request.run_pure_step(prepare)
         if not is_changed:
             # As in Kubernetes, an API request gets its warnings and is reviewed even if it changes nothing.
-            if request.write_options.strict and not is_crd_or_custom(request.kind):
+            if request.write_options.kubernetes_wording and not is_crd_or_custom(request.kind):
                 for warning in await run_pure_for_kind(request.kind, is_large, request.warnings):
                     request.write_options.warn(str(warning))
             if request.write_options.manager:
@@ -297,16 +299,13 @@ class WriteChain:
                 if not await self._store.holds(request.precondition_comparisons):
                     return WriteConflict(kv)
             return Written(request.existing)
-        # A validation that would take more than some tens of milliseconds is aborted, and repeated in a
-        # thread.
-        try:
-            if is_large:
-                await run_pure_for_kind(request.kind, is_large, partial(run_inline, _validate, request))
-            else:
-                run_inline(_validate, request)
-        except TooSlowForInline:
-            # The named queue keeps slow validations to one thread.
-            await compute_in_thread(partial(_validate, request), queue_name="schemas")
+        if violations := await _run_validation(request, is_large, partial(_validate, request)):
+            for plugin in plugins.excusing:
+                if violations:
+                    violations = await plugin.excuse(request, violations)
+            if violations:
+                raise request.invalid(violations)
+            await _run_validation(request, is_large, partial(_send_warnings, request))
         for plugin in plugins.admitting:
             if is_large:
                 await yield_if_due(for_response=True)
@@ -509,7 +508,7 @@ def check_size_limits(request: WriteRequest) -> None:
     kind = request.kind
     new = request.obj
     old = request.old
-    if not (request.write_options.strict or request.write_options.manager) or request.operation is DELETE:
+    if not request.write_options.manager or request.operation is DELETE:
         return
     subject = f'{kind.singular} "{request.name}"'
     limit = strategy_of(kind).values_max
@@ -529,8 +528,8 @@ def check_size_limits(request: WriteRequest) -> None:
 def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
     """Returns whether `new` has too many values.
 
-    An object that is already over the limit, because an earlier release or a controller stored it, stays
-    writable as long as it grows only a little.
+    An object that is already over the limit, because a controller stored it, stays writable
+    as long as it grows only a little.
     """
 
     def count(obj: "Message", at_most: int) -> int:
@@ -543,22 +542,26 @@ def _grows_over(new: "Message", old: "Message | None", limit: int) -> bool:
     return before <= limit or count(new, allowed) > allowed
 
 
-def _validate(request: WriteRequest) -> None:
-    """Validates a write. Raises Invalid for violations that refuse it, and sends the others as warnings."""
-    write_options = request.write_options
-    found = request.violations()
-    refusing = [each for each in found if write_options.strict or not each.lenient] if found else found
-    if refusing:
-        kind = request.kind.kind
-        if write_options.strict:
-            # Convert the violations to Kubernetes' wording. Those from a custom kind's schema already use it.
-            prefix = "" if request.kind.is_built_in else "metadata"
-            worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in refusing)
-            # For some kinds, Kubernetes reports other field paths than the API's: those of its internal type.
-            path_of = strategy_of(request.kind).kubernetes_path_translator(request.obj)
-            refusing = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
-        raise invalid(kind, request.name, refusing)
-    # Non-strict writes do not get the strategy's warnings, because the command line computes those itself,
-    # with their line numbers in the manifest.
-    for each in request.warnings() if write_options.strict else found:
-        write_options.warn(str(each))
+async def _run_validation(request: WriteRequest, is_large: bool, step: Callable[[], T]) -> T:
+    """Runs a step. If it takes more than some tens of milliseconds, aborts it and repeats it in a thread."""
+    try:
+        if is_large:
+            return await run_pure_for_kind(request.kind, is_large, partial(run_inline, step))
+        return run_inline(step)
+    except TooSlowForInline:
+        # The named queue keeps slow validations to one thread.
+        return await compute_in_thread(step, queue_name="schemas")
+
+
+def _validate(request: WriteRequest) -> list[Violation]:
+    """Returns the violations of a write. If it has none, sends its warnings."""
+    violations = request.violations()
+    if not violations:
+        _send_warnings(request)
+    return violations
+
+
+def _send_warnings(request: WriteRequest) -> None:
+    if request.write_options.kubernetes_wording:
+        for each in request.warnings():
+            request.write_options.warn(str(each))

@@ -9,8 +9,8 @@ Source: the generic registry of Kubernetes' API server (k8s.io/apiserver/pkg/reg
 from collections.abc import Awaitable
 from dataclasses import dataclass
 
-from orchestra.base.errors import ApiError, InternalError, Violation, invalid
-from orchestra.objects.generic import lifecycle, strict
+from orchestra.base.errors import ApiError, InternalError, Invalid, Violation, invalid
+from orchestra.objects.generic import lifecycle, requests
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import (
     status_warnings_of,
@@ -62,6 +62,17 @@ class WriteRequest(Request[ObjectT_co]):
         """Stores the admitted object over the stored entry `kv`, which is None for a create."""
         return committer.commit(self, kv)
 
+    def invalid(self, violations: list[Violation]) -> Invalid:
+        """Returns the error that refuses this write, in the wording that its client expects."""
+        if self.write_options.kubernetes_wording:
+            # The violations of a custom kind's schema already have that wording.
+            prefix = "" if self.kind.is_built_in else "metadata"
+            worded = (as_in_kubernetes(each) if each.path.startswith(prefix) else each for each in violations)
+            # For some kinds, Kubernetes reports other field paths than the API's: those of its internal type.
+            path_of = strategy_of(self.kind).kubernetes_path_translator(self.obj)
+            violations = list(dict.fromkeys(each._replace(path=path_of(each.path)) for each in worded))
+        return invalid(self.kind.kind, self.name, violations)
+
     def _drop_misplaced_namespace(self) -> None:
         """Clears the namespace of a cluster-scoped object, as Kubernetes does. Helm charts often set one."""
         if not self.kind.namespaced:
@@ -70,20 +81,17 @@ class WriteRequest(Request[ObjectT_co]):
     def _check_and_default(self) -> None:
         """Runs the checks that need the object as the user wrote it, and then sets its defaults."""
         self._drop_misplaced_namespace()
-        if not self.subresource:
-            for each in validate_as_sent(self.obj, self.old):
-                if self.write_options.strict:
-                    raise invalid(self.kind.kind, self.name, [as_in_kubernetes(each)])
-                self.write_options.warn(str(each))
+        # A stored template gets fewer defaults than its copy, so it may have an explicit "".
+        is_checked = not self.subresource and self.write_options.made_from is None
+        if is_checked and (violations := validate_as_sent(self.obj, self.old)):
+            raise self.invalid(violations)
         set_defaults(self.obj)
         self._drop_repeated_owners()
 
     def _drop_repeated_owners(self) -> None:
-        """Removes duplicate ownerReferences from a strict write with a warning, as Kubernetes does."""
-        if self.write_options.strict:
-            warning = strict.drop_repeated_owners(self.obj.metadata)
-            if warning:
-                self.write_options.warn(warning)
+        """Removes duplicate ownerReferences with a warning, as Kubernetes does."""
+        if warning := requests.drop_repeated_owners(self.obj.metadata):
+            self.write_options.warn(warning)
 
     def _view_violations(self) -> list[Violation]:
         """Returns the violations that apply only in the request's API version, such as events.k8s.io/v1."""
@@ -125,7 +133,7 @@ class CreateWrite(WriteRequest[ObjectT_co]):
         return warnings_of(self.obj)
 
     def storage_error(self) -> ApiError | None:
-        if self.has_resource_version and self.write_options.strict and not self.dry_run:
+        if self.has_resource_version and self.write_options.manager and not self.dry_run:
             # Kubernetes also responds with a status 500 here.
             return InternalError("resourceVersion should not be set on objects to be created")
         return None
@@ -144,18 +152,18 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         return "" if self.subresource == "scale" else self.subresource
 
     def set_defaults(self) -> None:
-        if self.subresource != "status" or self.write_options.strict:
+        # The status of one of Orchestra's controllers needs no defaults, and is the most frequent write.
+        if self.subresource != "status" or self.write_options.manager:
             self._check_and_default()
 
     def prepare(self, now_ns: int) -> bool:
         wanted = self.obj
         old = self.old
         subresource = self._strategy_subresource
-        if self.write_options.strict:
-            strict.check_update(wanted, old, subresource)
+        requests.check_update(wanted, old, subresource)
         self.obj = lifecycle.prepare_update(wanted, old, subresource=subresource, now_ns=now_ns)
-        if subresource and self.write_options.strict:
-            strict.write_metadata(self.obj, wanted.metadata, subresource)
+        if subresource and self.write_options.subresource_writes_metadata:
+            requests.write_metadata(self.obj, wanted.metadata, subresource)
         recording.attach_pack(self.obj, old, self.packed_managed_fields or b"")
         self.removes = lifecycle.is_ready_for_removal(self.obj)
         return bool(self.obj != old)
@@ -165,8 +173,7 @@ class UpdateWrite(WriteRequest[ObjectT_co]):
         old = self.old
         if self.subresource != "status":
             return validate_update(new, old, self._strategy_subresource) + self._view_violations()
-        found = validate_status_update(new, old)
-        return found + strict.metadata_violations(new, old) if self.write_options.strict else found
+        return validate_status_update(new, old) + requests.metadata_violations(new, old)
 
     def warnings(self) -> list[Violation]:
         if self.subresource == "status":
@@ -202,7 +209,7 @@ class BindWrite(WriteRequest[ObjectT_co]):
     old: ObjectT_co
 
     def violations(self) -> list[Violation]:
-        return strict.metadata_violations(self.obj, self.old)
+        return requests.metadata_violations(self.obj, self.old)
 
 
 class AllocateWrite(WriteRequest[ObjectT_co]):
@@ -210,7 +217,7 @@ class AllocateWrite(WriteRequest[ObjectT_co]):
 
     The request's `reservations.acquired` has a store entry for each allocated value. They are committed with
     the object, so that no other object can get the same value. This write skips validation, because it sets
-    fields that users may not change, and because it must also work on objects that earlier releases stored.
+    fields that users may not change.
     """
 
     __slots__ = ()
@@ -229,9 +236,7 @@ class DeleteWrite(WriteRequest[ObjectT_co]):
     old: ObjectT_co
 
     def prepare(self, now_ns: int) -> bool:
-        options = self.delete_options
-        if self.write_options.strict:
-            options = strict.delete_options(self.old, options, self.write_options.warn)
+        options = requests.delete_options(self.old, self.delete_options, self.write_options.warn)
         plan = lifecycle.plan_delete(self.obj, options, now_ns)
         self.removes = plan.remove
         self.obj = plan.updated or self.obj

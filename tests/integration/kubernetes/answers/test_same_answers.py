@@ -161,11 +161,13 @@ def test_writes_get_the_same_warnings(compared):
     assert_same(rows, in_object=False)
 
 
-def test_what_kubernetes_has_begun_to_refuse_gets_a_warning(compared):
+def test_what_kubernetes_has_begun_to_refuse_is_refused(compared):
     for request, real, ours in compared["formerly valid"]:
-        assert (real.status, ours.status) == (422, 201), f"{request}: {real.message} {ours.message}"
-        refused = {cause["field"].lower() for cause in json.loads(real.body)["details"]["causes"]}
-        assert refused <= {text.partition(": ")[0].lower() for text in ours.warnings}
+        assert (real.status, ours.status) == (422, 422), f"{request}: {real.message} {ours.message}"
+        expected, refused = (
+            {cause["field"] for cause in json.loads(each.body)["details"]["causes"]} for each in (real, ours)
+        )
+        assert refused == expected
 
 
 def fields_of(answer: Answer) -> dict[str, dict[str, bool]]:

@@ -103,7 +103,7 @@ async def test_an_unschedulable_pod_has_the_reason_and_is_bound_when_there_is_ro
         watch.close()
 
 
-@pytest.mark.parametrize(("wanted", "outcome"), [("100m", "granted"), ("100", "Infeasible")])
+@pytest.mark.parametrize(("wanted", "outcome"), [("100m", "granted"), ("1", "Infeasible")])
 async def test_a_resize_frees_room_only_when_the_node_has_answered(wanted: str, outcome: str) -> None:
     held = "900m" if outcome == "granted" else "100m"
 

@@ -39,7 +39,7 @@ def pod(options, **spec):
 def refusals(validate, *arguments):
     errors = FieldErrors()
     validate(errors, *arguments)
-    return " ".join(v.message for v in errors.violations if DOCKER_OPTIONS in v.path and not v.lenient)
+    return " ".join(v.message for v in errors.violations if DOCKER_OPTIONS in v.path)
 
 
 def test_formatted_options_are_read_back():

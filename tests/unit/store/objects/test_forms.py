@@ -8,7 +8,7 @@ from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.objects.test_codec_forms import with_zeros
 from tests.unit.store import samples
 
-REST = WriteOptions(manager="client", strict=True)
+REST = WriteOptions(manager="client", kubernetes_wording=True, subresource_writes_metadata=True)
 
 
 async def test_a_pod_with_stored_zeros_is_written_back_and_relabelled(objects: ObjectStore) -> None:

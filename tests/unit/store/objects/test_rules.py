@@ -219,7 +219,7 @@ async def test_dry_run_of_a_service_claims_nothing(objects: ObjectStore, store: 
 
 async def test_bind(objects: ObjectStore) -> None:
     created = await objects.create(pod("web"))
-    with pytest.raises(Conflict, match="uid"):
+    with pytest.raises(Conflict, match="UID in precondition"):
         await objects.bind("default", "web", "another", "n1")
     await objects.bind("default", "web", created.metadata.uid, "n1")
     bound = await objects.get(POD, "default", "web")

@@ -78,7 +78,7 @@ class ServiceAllocation(Plugin["core.Service"]):
         elif request.operation is not DELETE and not request.subresource:
             # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes.
             ports = await self._ports.plan(new, old)
-            addresses = await self._addresses.plan(new, old, strict=request.write_options.strict)
+            addresses = await self._addresses.plan(new, old)
             request.reservations += ports + addresses
 
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from orchestra.base.errors import AlreadyExists
+from orchestra.base.errors import AlreadyExists, Violation
 from orchestra.objects.kinds import LEASE, NODE, POD
 from orchestra.objects.nodes import AGENT_LABELS, LEASE_NAMESPACE
 from orchestra.objects.pods.admission.default_tolerations import NOT_READY_TAINT
@@ -47,7 +47,7 @@ class DerivedLeaseExists(LookupPlugin["coordination.Lease"]):
 
 
 class ResizeOnNode(LookupPlugin["core.Pod"]):
-    """Refuses a resize that the agent of the pod's node would ignore, and warns of one that cannot fit."""
+    """Refuses a resize that the agent of the pod's node would ignore, or that cannot fit."""
 
     kinds = (POD,)
     operations = (UPDATE,)
@@ -73,10 +73,9 @@ class ResizeOnNode(LookupPlugin["core.Pod"]):
             raise request.forbidden(
                 f'pod update requires features {missing} which are not available on node "{new.nodeName}"'
             )
-        # Kubernetes refuses this. Releases up to 0.6.0 left it to the agent, which reports it as Infeasible.
         why = "" if node is None else resizes.why_infeasible(new, node)
         if why:
-            request.warn_if_stored(f"the resize will not take effect: {why}")
+            raise request.forbidden(why, Violation("", "", "NodeCapacity"))
 
 
 class PodTopologyLabels(LookupPlugin["core.Pod"]):

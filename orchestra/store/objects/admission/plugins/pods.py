@@ -44,22 +44,15 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
     """
 
     kinds = (POD,)
-    operations = (CREATE, UPDATE)
 
     def __init__(self, lookups: LookupCache, suffix: Callable[[], str]) -> None:
         super().__init__(lookups)
         self._suffix = suffix
 
     async def mutate(self, request: "Request[core.Pod]") -> None:
-        if request.old is None:
-            # A mirror pod gets no ServiceAccount.
-            is_mirror_pod = bool(mirrored_hash(request.obj))
-            if not is_mirror_pod:
-                await self._set_account(request)
-        elif not request.write_options.strict:
-            _keep_account(request)
-
-    async def _set_account(self, request: "Request[core.Pod]") -> None:
+        # A mirror pod gets no ServiceAccount.
+        if mirrored_hash(request.obj):
+            return
         spec = request.obj.spec
         name = account_of(request.obj)
         namespace = request.namespace
@@ -67,7 +60,7 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
         account = await self._lookups.get(request, SERVICE_ACCOUNT, name, namespace)
         # A new namespace's first pod may arrive before its ServiceAccount "default" has been created.
         if account is None and name != DEFAULT:
-            request.refuse_if_strict(
+            raise request.forbidden(
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
             )
         if wants_token(spec, account):
@@ -75,21 +68,6 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
             await request.run_pure_step(mount_token)
         if account is not None and account.imagePullSecrets and not spec.imagePullSecrets:
             spec.imagePullSecrets.extend(each for each in account.imagePullSecrets if each.name)
-
-
-def _keep_account(request: "Request[core.Pod]") -> None:
-    """Restores the account and the token volume that admission added, if an update omits them.
-
-    A client can then update a pod with the manifest from which it was created, as in Orchestra 0.4.0.
-    """
-    spec = request.obj.spec
-    old = request.existing.spec
-    if not spec.serviceAccountName and old.serviceAccountName == DEFAULT:
-        spec.serviceAccountName = spec.serviceAccount = DEFAULT
-    if token_volume.find_token_volume(spec) is None:
-        volume_name = token_volume.removable_volume_name(old)
-        if volume_name:
-            token_volume.mount(spec, volume_name)
 
 
 class PodPriority(LookupPlugin["core.Pod"]):
@@ -110,8 +88,7 @@ class PodPriority(LookupPlugin["core.Pod"]):
         else:
             global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
             found = priorities.default_of(global_defaults)
-        if why := priorities.admit(request.obj, found):
-            request.refuse_if_strict(why)
+        priorities.admit(request.obj, found)
 
 
 class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
@@ -123,7 +100,7 @@ class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):
     async def admit(self, request: "Request[scheduling.PriorityClass]") -> None:
         if request.operation is DELETE:
             if request.name in priorities.SYSTEM_CLASSES:
-                request.refuse_if_strict("this is a system priority class and cannot be deleted")
+                raise request.forbidden("this is a system priority class and cannot be deleted")
         elif request.obj.globalDefault:
             global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
             other = priorities.default_of(global_defaults)

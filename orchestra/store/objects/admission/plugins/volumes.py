@@ -94,7 +94,7 @@ class ClaimResize(LookupPlugin["storage.PersistentVolumeClaim"]):
         if storage_bytes(claim.spec.resources.requests) <= current_bytes:
             return
         if old.status.phase != "Bound":
-            request.refuse_if_strict("Only bound persistent volume claims can be expanded")
+            raise request.forbidden("Only bound persistent volume claims can be expanded")
         name = storage_class_name_of(claim)
         storage_class = await self._lookups.get(request, STORAGE_CLASS, name) if name else None
         if storage_class is None or not storage_class.allowVolumeExpansion:

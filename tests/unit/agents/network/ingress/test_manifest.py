@@ -36,4 +36,4 @@ def test_the_node_runs_the_pod_and_the_api_takes_its_mirror(name, setting, user,
     mirror = mirror_of(pod)
     set_defaults(mirror)
     assert not is_ingress_proxy(mirror)
-    assert [each for each in validate_create(mirror) if not each.lenient] == []
+    assert validate_create(mirror) == []

@@ -210,7 +210,7 @@ async def test_a_budget_that_can_never_allow_the_drain_is_named(
     )
 
     def count(budget) -> None:
-        budget.status.CopyFrom(budgets.status_of(budget, pods, lambda kind, name: None, 0, {}))
+        budget.status.CopyFrom(budgets.status_of(budget, pods, lambda kind, name: None, 10**18, {}))
 
     await site.objects.mutate(POD_DISRUPTION_BUDGET, "default", "b", count, subresource="status")
     why = (await preview(site)).immovable.get("statefulset default/db", "")

@@ -3,7 +3,8 @@
 import pytest
 
 from orchestra.objects.devices.capacity import share_of
-from orchestra.objects.validation.device_features import slice_warnings
+from orchestra.objects.validation.device_features import validate_device_features
+from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import resource
 from tests.unit.control.scheduling.devices.making import DRIVER, claim, device, option, slice_of
 from tests.unit.control.scheduling.devices.test_allocator import holding, needs_of, outcome
@@ -114,7 +115,7 @@ def test_only_the_first_share_of_a_partition_takes_its_counters() -> None:
 
 
 @pytest.mark.parametrize(
-    ("offered", "warning"),
+    ("offered", "error"),
     [
         (shareable(policy=ranged("0.5", min="0.25", step="0.25", max="8")), ""),
         (shareable(policy=listed("2", "2", "4")), ""),
@@ -133,7 +134,9 @@ def test_only_the_first_share_of_a_partition_takes_its_counters() -> None:
         (device("d", {"consumesCounters": [{"counterSet": "card"}]}), "counters: Required"),
     ],
 )
-def test_a_slice_gets_a_warning_for_what_kubernetes_refuses(offered, warning: str) -> None:
-    found = list(map(str, slice_warnings(slice_of("a1", offered).spec)))
-    assert len(found) == bool(warning)
-    assert warning in "".join(found)
+def test_a_slice_is_validated_as_in_kubernetes(offered, error: str) -> None:
+    errors = FieldErrors()
+    validate_device_features(errors, slice_of("a1", offered).spec)
+    found = list(map(str, errors.violations))
+    assert len(found) == bool(error)
+    assert error in "".join(found)

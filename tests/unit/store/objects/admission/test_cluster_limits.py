@@ -7,6 +7,7 @@ import pytest
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import AlreadyExists, Forbidden
 from orchestra.objects import kinds
+from orchestra.objects.copying import copy_of
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore, WriteOptions
@@ -78,6 +79,7 @@ async def test_what_is_beyond_a_limit_can_be_updated_and_deleted(objects):
     point, kind = "ValidatingWebhookConfiguration:webhooks", kinds.VALIDATING_WEBHOOK_CONFIGURATION
     earlier = holding(point, "a", LIMITS[kind.resource].most + 1)
     await objects.store.txn(Txn(success=[Put(kind.key("", "a").encode(), encode_for_storage(earlier))]))
+    earlier = copy_of(await objects.get(kind, "", "a"))
     earlier.webhooks[0].timeoutSeconds = 5
     await objects.update(earlier, write_options=CALLER)
     assert (await objects.delete(kind, "", "a", write_options=CALLER))[1]

@@ -286,10 +286,12 @@ async def test_a_protection_waits_for_the_nodes_that_would_ignore_it(home, make,
         await home.create(make(), write_options=by_user)
     await home.create(ingress("plain", "plain.org/ web"), write_options=by_user)
     await run(accepted_for)
-    await home.create(make(), write_options=by_user)
+    made = await home.create(make(), write_options=by_user)
     # What has the protection already can still be edited.
     await run(refused_for)
-    await home.update(annotated(make(), {"a": "b"}), write_options=by_user)
+    edited = annotated(make(), {"a": "b"})
+    edited.metadata.resourceVersion = made.metadata.resourceVersion
+    await home.update(edited, write_options=by_user)
 
 
 # -- what is deleted and comes back ----------------------------------------------------------------

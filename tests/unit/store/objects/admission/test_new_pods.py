@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.base.errors import Forbidden
+from orchestra.base.errors import Forbidden, Invalid
 from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.copying import copy_of
@@ -14,7 +14,7 @@ from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import ObjectStore, WriteOptions
+from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import encode_for_storage
 from tests.unit.store.samples import pod
 
@@ -60,14 +60,12 @@ async def test_the_pod_decides_on_its_token_or_else_its_account(
     assert len((await objects.create(wanted)).spec.volumes) == expected
 
 
-async def test_a_missing_account_refuses_only_a_strict_create(objects: ObjectStore) -> None:
-    wanted, warnings = pod("a"), list[str]()
+async def test_a_missing_account_refuses_a_create(objects: ObjectStore) -> None:
+    wanted = pod("a")
     wanted.spec.serviceAccountName = "robot"
     why = 'error looking up service account default/robot: serviceaccount "robot" not found'
     with pytest.raises(Forbidden, match=why):
-        await objects.create(wanted, write_options=WriteOptions(strict=True))
-    await objects.create(wanted, write_options=WriteOptions(warn=warnings.append))
-    assert warnings == [why]
+        await objects.create(wanted)
 
 
 async def test_an_agent_gets_the_token_volume_only_if_it_is_used_elsewhere(objects: ObjectStore) -> None:
@@ -101,7 +99,12 @@ async def test_only_a_written_toleration_keeps_a_pod_on_a_lost_node(objects: Obj
     for seconds in (5, 300):
         assert stays_for(await objects.create(tolerating(f"p{seconds}", seconds))) == [seconds]
         # The manifest has no annotation.
-        assert stays_for(await objects.update(tolerating(f"p{seconds}", 300))) == [300]
+        stored = await objects.get(POD, "default", f"p{seconds}")
+        edited = tolerating(f"p{seconds}", 300)
+        edited.spec.serviceAccountName = stored.spec.serviceAccountName
+        edited.spec.volumes.extend(stored.spec.volumes)
+        edited.spec.containers[0].volumeMounts.extend(stored.spec.containers[0].volumeMounts)
+        assert stays_for(await objects.update(edited)) == [300]
 
 
 async def test_its_manifest_does_not_change_a_pod(objects: ObjectStore) -> None:
@@ -113,7 +116,8 @@ async def test_its_manifest_does_not_change_a_pod(objects: ObjectStore) -> None:
     assert await objects.apply(wanted) == (made, "unchanged")
     wanted.metadata.labels["more"] = ""
     assert (await objects.apply(wanted))[0].spec == made.spec
-    assert (await objects.update(wanted)).spec == made.spec
+    with pytest.raises(Invalid, match="pod updates may not change fields"):
+        await objects.update(wanted)
 
 
 async def test_a_pod_of_an_earlier_release_stays_as_it_is(objects: ObjectStore) -> None:

@@ -56,5 +56,5 @@ async def test_the_default_of_an_image_volume(objects, reference, policy):
 
 
 async def test_a_wrong_image_volume(objects):
-    with pytest.raises(Invalid, match=r"(?s)image.pullPolicy: Unsupported.*image.reference: Required"):
+    with pytest.raises(Invalid, match=r"(?s)image.reference: Required.*image.pullPolicy: Unsupported"):
         await objects.create(with_volume("a", pullPolicy="Often"))

@@ -82,7 +82,7 @@ async def test_a_policy_refuses_a_create_before_its_resource_version_does(object
         sent = config(a=value)
         sent.metadata.resourceVersion = "7"
         with pytest.raises(error):
-            await objects.create(sent, write_options=WriteOptions(strict=True))
+            await objects.create(sent, write_options=WriteOptions("me"))
 
 
 ENDLESS = "object.data.all(a, object.data.all(b, object.data.all(c, object.data.all(d, a != ''))))"

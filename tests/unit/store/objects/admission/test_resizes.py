@@ -7,7 +7,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
 from orchestra.objects.nodes.declared_features import DECLARED_FEATURES
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore, WriteOptions
+from orchestra.store.objects import ObjectStore
 from tests.unit.store.samples import pod
 
 
@@ -37,15 +37,14 @@ async def test_an_old_agent_gets_no_resize_that_it_does_not_know(objects: Object
         await objects.update(made, subresource="resize")
 
 
-async def test_a_resize_beyond_the_node_gets_a_warning(objects: ObjectStore) -> None:
+async def test_a_resize_beyond_the_node_is_refused(objects: ObjectStore) -> None:
     made = await bound_pod(objects, DECLARED_FEATURES)
-    warnings: list[str] = []
-    options = WriteOptions(warn=warnings.append)
-    for cpu in ("4", "5"):
-        made.spec.resources.requests["cpu"].string = cpu
-        made = copy_of(await objects.update(made, subresource="resize", write_options=options))
-    (warning,) = warnings
-    assert warning.endswith("cpu, requested: 5000, allocatable: 4000")
+    made.spec.resources.requests["cpu"].string = "4"
+    made = copy_of(await objects.update(made, subresource="resize"))
+    made.spec.resources.requests["cpu"].string = "5"
+    with pytest.raises(Forbidden, match=r"cpu, requested: 5000, allocatable: 4000$") as refused:
+        await objects.update(made, subresource="resize")
+    assert [each.reason for each in refused.value.violations] == ["NodeCapacity"]
 
 
 async def test_pod_level_defaults_include_those_of_a_limit_range(objects: ObjectStore) -> None:

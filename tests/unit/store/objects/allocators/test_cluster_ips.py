@@ -45,11 +45,16 @@ async def test_concurrent_creates_fill_the_range_and_a_service_cidr_extends_it(o
     assert (await objects.create(service("web"))).spec.clusterIP.startswith("10.97.0.")
 
 
-@pytest.mark.parametrize(
-    ("address", "again"), [("10.96.0.9",) * 2, ("10.111.0.9",) * 2, ("FD00::0:9", "fd00::9")]
-)
-async def test_a_named_address_is_given_once(objects, address, again):
+@pytest.mark.parametrize("address", ["10.111.0.9", "fd00::9"])
+async def test_an_address_outside_of_the_ranges_is_refused(objects, address):
     await objects.create(default_cidr())
+    with pytest.raises(Invalid, match="the provided network does not match the current range"):
+        await objects.create(service_with(clusterIP=address))
+
+
+@pytest.mark.parametrize(("address", "again"), [("10.96.0.9",) * 2, ("FD00::0:9", "fd00::9")])
+async def test_a_named_address_is_given_once(objects, address, again):
+    await objects.create(default_cidr("10.96.0.0/16,fd00::/112", "10.244.0.0/16,fd01::/56"))
     for outcome in ("created", "unchanged"):
         assert (await objects.apply(service_with(clusterIP=address)))[1] == outcome
     assert await recorded(objects) == {again}

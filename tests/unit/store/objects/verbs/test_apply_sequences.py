@@ -44,7 +44,12 @@ async def write(objects: ObjectStore, kind: Kind, place: tuple[str, str], step: 
     op, body, sub, dry = step["op"], step["body"], step.get("sub", ""), step.get("dry", False)
     version = step.get("version", kind.api_version)
     group, _, short = version.rpartition("/")
-    how = WriteOptions(step["manager"], strict=True, resource=objects.kinds.find(group, short, kind.plural))
+    how = WriteOptions(
+        step["manager"],
+        kubernetes_wording=True,
+        subresource_writes_metadata=True,
+        resource=objects.kinds.find(group, short, kind.plural),
+    )
     if op in ("merge", "json", "strategic"):
         await objects.patch(kind, *place, op, json.dumps(body).encode(), subresource=sub, write_options=how)
         return 200

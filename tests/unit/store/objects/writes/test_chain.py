@@ -6,14 +6,14 @@ import pytest
 
 from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Invalid, NotFound
-from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, RESOURCE_QUOTA, STORAGE_CLASS
+from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, RESOURCE_QUOTA
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range, RangeResult
-from orchestra.store.objects import ObjectStore, WriteOptions
+from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.reservations import NO_RESERVATIONS, ReservationSet
-from tests.unit.store.samples import deployment, pod, sample
+from tests.unit.store.samples import deployment, pod
 
 
 class Witness(Plugin):
@@ -146,30 +146,3 @@ async def test_neither_a_write_nor_a_refusal_rests_on_what_is_outdated(
     assert [(each.path, each.reason) for each in caught.value.violations] == [
         ("metadata.namespace", "NamespaceTerminating")
     ]
-
-
-@pytest.mark.parametrize(
-    ("change", "path"),
-    [
-        (lambda spec: spec.containers[0].lifecycle.preStop.sleep.MergeFrom(core.SleepAction(seconds=99)), "sleep"),
-        (lambda spec: spec.volumes.add(name="v").volumeSource.nfs.MergeFrom(core.NFSVolumeSource(server="s", path="a")), "path"),
-    ],
-)  # fmt: skip
-async def test_only_a_strict_write_is_refused_for_what_can_run(
-    objects: ObjectStore, change, path: str
-) -> None:
-    wanted, said = pod("web"), list[str]()
-    change(wanted.spec)
-    with pytest.raises(Invalid, match=rf"\.{path}: Invalid value"):
-        await objects.create(wanted, write_options=WriteOptions(strict=True))
-    await objects.create(wanted, write_options=WriteOptions(warn=said.append))
-    assert len(said) == 1
-
-
-async def test_only_a_strict_write_is_refused_for_a_blank_default(objects: ObjectStore) -> None:
-    wanted, said = sample(STORAGE_CLASS, "slow"), list[str]()
-    wanted.volumeBindingMode = ""
-    with pytest.raises(Invalid, match="volumeBindingMode: Unsupported value"):
-        await objects.create(wanted, write_options=WriteOptions(strict=True))
-    created = await objects.create(wanted, write_options=WriteOptions(warn=said.append))
-    assert (created.volumeBindingMode, len(said)) == ("Immediate", 1)

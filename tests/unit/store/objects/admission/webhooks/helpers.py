@@ -5,7 +5,7 @@ from orchestra.store.objects import WriteOptions
 from tests.unit.store import samples
 from tests.webhook_servers import configuration, hook
 
-USER = WriteOptions("me", strict=True)
+USER = WriteOptions("me", kubernetes_wording=True, subresource_writes_metadata=True)
 
 
 def config_map(name="a", namespace="default", **labels):

@@ -11,7 +11,7 @@ import pytest
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.grpc.streams import StreamsService
-from orchestra.base.errors import Forbidden, InternalError, TooManyRequests
+from orchestra.base.errors import Forbidden, InternalError, Invalid, TooManyRequests
 from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
 from orchestra.pb import core, meta
@@ -371,15 +371,18 @@ async def test_a_stream_of_the_grpc_api_is_a_connect(objects, servers):
     assert (request["object"], request["options"]) == (options, None)
 
 
-async def test_a_rule_for_reviews_and_a_reserved_name_get_warnings(objects):
+async def test_a_rule_for_reviews_gets_a_warning_and_a_reserved_name_is_refused(objects):
     reviews = rule("tokenreviews") | {"apiGroups": ["authentication.k8s.io"]}
     warnings = []
     await objects.create(
-        configuration("Validating", hook("h", rule("pods"), reviews), name="a.static.k8s.io"),
-        write_options=WriteOptions("me", strict=True, warn=warnings.append),
+        configuration("Validating", hook("h", rule("pods"), reviews)),
+        write_options=WriteOptions(
+            "me", kubernetes_wording=True, subresource_writes_metadata=True, warn=warnings.append
+        ),
     )
-    assert warnings[0].startswith('metadata.name: names ending with ".static.k8s.io" are reserved')
-    assert warnings[1:] == [
+    with pytest.raises(Invalid, match=r'names ending with ".static.k8s.io" are reserved'):
+        await objects.create(configuration("Validating", hook("h", rule("pods")), name="a.static.k8s.io"))
+    assert warnings == [
         "webhooks[0].rules[1]: tokenreviews.authentication.k8s.io is excluded from admission webhooks; "
         "this rule will have no effect"
     ]

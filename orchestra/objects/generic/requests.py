@@ -1,8 +1,4 @@
-"""Rules of Kubernetes that only "strict" writes of objects must obey.
-
-A write is strict if it comes through REST, or if it writes a custom resource through gRPC. The others, such
-as a write of a Pod through gRPC, are exempt because existing programs rely on release 0.4.0, which did not
-check these rules.
+"""Kubernetes' rules for a write request as such: its preconditions, and the metadata that it may change.
 
 The error messages are Kubernetes'. Source: k8s.io/apiserver/pkg/registry.
 """
@@ -31,12 +27,16 @@ _PROTECTED_PREFIXES: Final = (
 )
 
 
+def lacks_required_version(obj: ApiObject) -> bool:
+    """Whether the object has no resourceVersion, although an update of its kind demands one."""
+    return not obj.metadata.resourceVersion and strategy_of(kind_of(obj)).update_requires_resource_version
+
+
 def check_version_given(obj: ApiObject) -> None:
-    """Raises Invalid for an update without a resourceVersion, if the object's kind demands one."""
-    kind = kind_of(obj)
-    if not obj.metadata.resourceVersion and strategy_of(kind).update_requires_resource_version:
+    """Raises Invalid for an update that `lacks_required_version`."""
+    if lacks_required_version(obj):
         violation = Violation("metadata.resourceVersion", "Invalid value: 0: must be specified for an update")
-        raise invalid(kind.resource, obj.metadata.name, [violation])
+        raise invalid(kind_of(obj).resource, obj.metadata.name, [violation])
 
 
 def wrong_kind(stated: object, kind: str, name: str) -> Invalid:
@@ -48,12 +48,12 @@ def wrong_kind(stated: object, kind: str, name: str) -> Invalid:
 def check_uid(kind: Kind, namespace: str, name: str, expected: str, found: str) -> None:
     """Raises Conflict if a write has a uid precondition that the stored object does not meet."""
     if expected and expected != found:
-        raise _conflict(
-            kind.resource,
-            name,
-            f"StorageError: invalid object, Code: 4, Key: {kind.key(namespace, name)}, ResourceVersion: 0, "
-            f"AdditionalErrorMsg: Precondition failed: UID in precondition: {expected}, "
-            f"UID in object meta: {found}",
+        raise Conflict(
+            f'Operation cannot be fulfilled on {kind.resource} "{name}": StorageError: invalid object, '
+            f"Code: 4, Key: {kind.key(namespace, name)}, ResourceVersion: 0, AdditionalErrorMsg: "
+            f"Precondition failed: UID in precondition: {expected}, UID in object meta: {found}",
+            kind=kind.resource,
+            name=name,
         )
 
 
@@ -159,27 +159,11 @@ def metadata_violations(new: ApiObject, old: ApiObject) -> list[Violation]:
 def delete_options(
     obj: ApiObject, options: meta.DeleteOptions | None, warn: Callable[[str], None]
 ) -> meta.DeleteOptions:
-    """Checks the preconditions of a delete, and returns its options with the kind's default propagation.
-
-    Raises: Conflict.
-    """
+    """Returns the options of a delete with the kind's default propagation."""
     kind = kind_of(obj)
     metadata = obj.metadata
-    checked: meta.DeleteOptions = copy_of(options or meta.DeleteOptions())
+    checked = options or meta.DeleteOptions()
     policy = checked.propagationPolicy
-    for field, label, likely_cause in (
-        ("uid", "UID", "deleted and then recreated"),
-        ("resourceVersion", "ResourceVersion", "modified"),
-    ):
-        expected = getattr(checked.preconditions, field)
-        actual = getattr(metadata, field)
-        if checked.preconditions.HasField(field) and expected != actual:  # type: ignore[arg-type]
-            raise _conflict(
-                ".".join(filter(None, (kind.kind, kind.group))),
-                metadata.name,
-                f"the {label} in the precondition ({expected}) does not match the {label} in record "
-                f"({actual}). The object might have been {likely_cause}",
-            )
     uses_default_policy = (
         not policy and not checked.HasField("orphanDependents") and not metadata.HasField("deletionTimestamp")
     )
@@ -189,6 +173,7 @@ def delete_options(
         and strategy_of(kind).orphans_by_default
         and not {FINALIZER_FOREGROUND, FINALIZER_ORPHAN} & set(metadata.finalizers)
     ):
+        checked = copy_of(checked)
         checked.propagationPolicy = "Orphan"
         if kind is JOB:
             warn(
@@ -196,7 +181,3 @@ def delete_options(
                 "to remove them or set propagationPolicy=Orphan to suppress this warning"
             )
     return checked
-
-
-def _conflict(subject: str, name: str, why: str) -> Conflict:
-    return Conflict(f'Operation cannot be fulfilled on {subject} "{name}": {why}', kind=subject, name=name)

@@ -1,4 +1,4 @@
-"""Strict writes have the semantics of Kubernetes' registry, and other writes keep those of 0.4.0."""
+"""Writes have the semantics of Kubernetes' registry."""
 
 import json
 from dataclasses import replace
@@ -13,6 +13,7 @@ from orchestra.base.errors import (
     InternalError,
     Invalid,
     NotFound,
+    PreconditionFailed,
     TooLarge,
 )
 from orchestra.objects.copying import copy_of
@@ -22,11 +23,11 @@ from orchestra.pb import core, meta
 from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.store.samples import pod, sample
 
-STRICT = WriteOptions(strict=True)
+REST = WriteOptions("me", kubernetes_wording=True, subresource_writes_metadata=True)
 
 
 async def patch(
-    objects: ObjectStore, body: Any, write_options: WriteOptions = STRICT, subresource: str = ""
+    objects: ObjectStore, body: Any, write_options: WriteOptions = REST, subresource: str = ""
 ) -> Any:
     text = body if isinstance(body, bytes) else json.dumps(body).encode()
     return await objects.patch(
@@ -37,25 +38,24 @@ async def patch(
 async def test_only_some_kinds_are_created_by_an_update(objects: ObjectStore) -> None:
     for kind in (LEASE, SERVICE):
         with pytest.raises(NotFound):
-            await objects.put(sample(kind, "a"), subresource="status", write_options=STRICT)
-        made, is_new = await objects.put(sample(kind, "a"), write_options=STRICT)
+            await objects.put(sample(kind, "a"), subresource="status", write_options=REST)
+        made, is_new = await objects.put(sample(kind, "a"), write_options=REST)
         assert is_new
-        assert await objects.put(made, write_options=STRICT) == (made, False)
+        assert await objects.put(made, write_options=REST) == (made, False)
         await objects.delete(kind, "default", "a")
         with pytest.raises(Conflict, match="Precondition failed: UID in precondition"):
-            await objects.put(made, write_options=STRICT)
+            await objects.put(made, write_options=REST)
     with pytest.raises(NotFound):
-        await objects.put(sample(CONFIG_MAP, "a"), write_options=STRICT)
+        await objects.put(sample(CONFIG_MAP, "a"), write_options=REST)
 
 
 async def test_resource_versions_of_creates_and_updates(objects: ObjectStore) -> None:
     made = await objects.create(sample(LEASE, "a"))
     with pytest.raises(Invalid, match="resourceVersion: Invalid value: 0: must be specified for an update"):
-        await objects.update(sample(LEASE, "a"), write_options=STRICT)
-    assert await objects.update(sample(LEASE, "a")) == made
+        await objects.update(sample(LEASE, "a"))
     await objects.delete(LEASE, "default", "a")
     with pytest.raises(InternalError, match="resourceVersion should not be set"):
-        await objects.create(made, write_options=STRICT)
+        await objects.create(made, write_options=REST)
     assert (await objects.create(made)).metadata.uid != made.metadata.uid
 
 
@@ -79,7 +79,7 @@ async def test_unknown_and_repeated_fields_of_a_patch(objects: ObjectStore) -> N
     await objects.create(pod("a"))
     body = b'{"metadata": {"labels": {"k": "1", "k": "2"}}, "spec": {"x": 1}}'
     remarks, warnings = ['duplicate field "metadata.labels.k"', 'unknown field "spec.x"'], list[str]()
-    write_options = WriteOptions(strict=True, warn=warnings.append)
+    write_options = replace(REST, warn=warnings.append)
     with pytest.raises(Invalid, match=f"strict decoding error: {', '.join(remarks)}"):
         await patch(objects, body, write_options)
     assert (await patch(objects, body, replace(write_options, unknown_fields="Ignore"))).metadata.labels[
@@ -99,23 +99,22 @@ async def test_a_status_write_changes_metadata_but_gives_no_rights(objects: Obje
         "status": {"reason": "r"},
     }
     assert not (await patch(objects, body, WriteOptions(), "status")).metadata.annotations
-    assert (await patch(objects, body, STRICT, "status")).metadata.annotations == {"seen": "yes"}
+    assert (await patch(objects, body, REST, "status")).metadata.annotations == {"seen": "yes"}
     with pytest.raises(Invalid, match=r"metadata\.labels"):
-        await patch(objects, {"metadata": {"labels": {"no key": ""}}}, STRICT, "status")
+        await patch(objects, {"metadata": {"labels": {"no key": ""}}}, REST, "status")
     assert (
-        "x"
-        not in (await patch(objects, {"metadata": {"labels": {"x": ""}}}, STRICT, "resize")).metadata.labels
+        "x" not in (await patch(objects, {"metadata": {"labels": {"x": ""}}}, REST, "resize")).metadata.labels
     )
 
 
 async def test_finalize_by_update_removes_a_deleted_namespace(objects: ObjectStore) -> None:
     await objects.create(core.Namespace(metadata=meta.ObjectMeta(name="team")))
-    marked = copy_of((await objects.delete(NAMESPACE, "", "team", write_options=STRICT))[0])
+    marked = copy_of((await objects.delete(NAMESPACE, "", "team", write_options=REST))[0])
     with pytest.raises(AlreadyExists, match=r'^object is being deleted: namespaces "team" already exists'):
         await objects.create(core.Namespace(metadata=meta.ObjectMeta(name="team")))
     del marked.spec.finalizers[:]
-    await objects.update(marked, subresource="finalize", dry_run=True, write_options=STRICT)
-    await objects.update(marked, subresource="finalize", write_options=STRICT)
+    await objects.update(marked, subresource="finalize", dry_run=True, write_options=REST)
+    await objects.update(marked, subresource="finalize", write_options=REST)
     with pytest.raises(NotFound):
         await objects.get(NAMESPACE, "", "team")
 
@@ -137,11 +136,13 @@ async def test_deletes(objects: ObjectStore) -> None:
     for name in "abc":
         await objects.create(sample(JOB, name))
     other = meta.DeleteOptions(preconditions=meta.Preconditions(uid="x"))
-    with pytest.raises(Conflict, match=r'Job.batch "a": the UID in the precondition \(x\) does not match'):
-        await objects.delete(JOB, "default", "a", other, write_options=STRICT)
-    assert (await objects.delete(JOB, "default", "a"))[1]
+    with pytest.raises(
+        PreconditionFailed, match=r'Job.batch "a": the UID in the precondition \(x\) does not match'
+    ):
+        await objects.delete(JOB, "default", "a", other, write_options=REST)
+    assert (await objects.delete(JOB, "default", "a", meta.DeleteOptions(propagationPolicy="Background")))[1]
     deleted: list[Any] = []
-    assert await objects.delete_collection(JOB, "default", write_options=STRICT, deleted=deleted.append) == 2
+    assert await objects.delete_collection(JOB, "default", write_options=REST, deleted=deleted.append) == 2
     assert [each.metadata.name for each in deleted] == ["b", "c"]
     assert (await objects.get(JOB, "default", "b")).metadata.finalizers == ["orphan"]
 

@@ -1,0 +1,100 @@
+"""Extends ratcheting to the writes that copy stored values: those of controllers, and rollbacks."""
+
+import re
+from functools import partial
+from typing import Final
+
+from orchestra.base.errors import Violation
+from orchestra.objects.generic import ratchet
+from orchestra.objects.generic.templates import template_of
+from orchestra.objects.generic.validation import stored_violations, template_violations
+from orchestra.objects.kinds import (
+    CONTROLLER_REVISION,
+    DAEMON_SET,
+    DEPLOYMENT,
+    ENDPOINT_SLICE,
+    ENDPOINTS,
+    REPLICA_SET,
+    STATEFUL_SET,
+    ApiObject,
+)
+from orchestra.objects.own_names import INVALID_TEMPLATE
+from orchestra.pb import core
+from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
+from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
+
+_COPIED_INTO_ENDPOINTS: Final = re.compile(r"\.(ip|addresses\[\d+\]|appProtocol)$")
+
+
+async def _revision_templates(lookups: LookupCache, workload: ApiObject) -> list[core.PodTemplateSpec]:
+    """Returns the templates that a workload has had, and to which it can be rolled back."""
+    from orchestra.objects.workloads.controller_revisions import owned_revisions, template_in
+    from orchestra.objects.workloads.revisions import owned_replica_sets
+
+    namespace = workload.metadata.namespace
+    if isinstance(workload, DEPLOYMENT.message):
+        sets = await lookups.list_uncached(REPLICA_SET, namespace)
+        return [each.spec.template for each in owned_replica_sets(workload, sets)]
+    if isinstance(workload, STATEFUL_SET.message | DAEMON_SET.message):
+        revisions = owned_revisions(workload, await lookups.list_uncached(CONTROLLER_REVISION, namespace))
+        genuine = (each for each in revisions if INVALID_TEMPLATE not in each.metadata.annotations)
+        return list(filter(None, map(template_in, genuine)))
+    return []
+
+
+class StoredTemplates(LookupPlugin[ApiObject]):
+    """Excuses the violations that a write takes over from a stored object, or from one of its revisions.
+
+    The source of a create is `WriteOptions.made_from`, and never an ownerReference, which anybody can write.
+    """
+
+    operations = (CREATE, UPDATE)
+    subresources = ("", "status")
+
+    async def excuse(self, request: Request[ApiObject], violations: list[Violation]) -> list[Violation]:
+        source = request.write_options.made_from
+        if request.subresource:
+            # A controller copies parts of a spec into the status, as in a ResourceClaim's allocation.
+            source = None if request.write_options.manager else request.old
+        elif request.old is not None:
+            return await self._excuse_rollback(request, violations)
+        if source is None:
+            return violations
+        inherited = await request.run_pure_step(partial(stored_violations, source))
+        violations = ratchet.not_inherited(violations, inherited)
+        # During a rollout, a StatefulSet also creates pods of its previous revision.
+        for template in await _revision_templates(self._lookups, source) if violations else ():
+            inherited = await request.run_pure_step(partial(template_violations, template))
+            violations = ratchet.not_inherited(violations, inherited)
+        return violations
+
+    async def _excuse_rollback(
+        self, request: Request[ApiObject], violations: list[Violation]
+    ) -> list[Violation]:
+        from orchestra.objects.workloads.templates import same_template
+
+        wanted = template_of(request.obj)
+        if wanted is None:
+            return violations
+        for template in await _revision_templates(self._lookups, request.existing):
+            if await request.run_pure_step(partial(same_template, template, wanted)):
+                inherited = await request.run_pure_step(partial(template_violations, template))
+                outside = [each for each in violations if not each.path.startswith("spec.template.")]
+                inside = [each for each in violations if each.path.startswith("spec.template.")]
+                return outside + ratchet.not_inherited(inside, inherited)
+        return violations
+
+
+class DerivedEndpoints(Plugin[ApiObject]):
+    """Excuses the addresses and protocols that controllers copy from pods, nodes, Services and Endpoints.
+
+    On a cluster of one machine, the real address of a pod or a master may be a loopback address.
+    """
+
+    kinds = (ENDPOINTS, ENDPOINT_SLICE)
+    operations = (CREATE, UPDATE)
+
+    async def excuse(self, request: Request[ApiObject], violations: list[Violation]) -> list[Violation]:
+        if request.write_options.manager:
+            return violations
+        return [each for each in violations if not _COPIED_INTO_ENDPOINTS.search(each.path)]
