@@ -5,8 +5,9 @@ import shlex
 import pytest
 
 from orchestra import __version__
-from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, assert_bare
+from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, Terminal, assert_bare
 from tests.integration.fleet.machines import Machines
+from tests.integration.fleet.test_install import ORCHESTRA
 from tests.needs import needs_pod_network
 from tests.released.site import Site
 from tests.released.versions import VERSIONS, old_code
@@ -69,3 +70,21 @@ async def test_a_fleet_is_refused_and_then_stops_and_starts_as_a_whole(tmp_path)
         assert "more than one release back" in await laptop.upgrade(TOO_OLD, code=1)
         await laptop.type("orchestra fleet reset --yes --delete-data")
         assert_bare(machines)
+
+
+@needs_pod_network
+@pytest.mark.exhaustive
+@pytest.mark.timeout(1800)
+async def test_an_installed_machine_is_refused_until_it_is_stopped(tmp_path):
+    code = old_code(TOO_OLD)
+    with Machines(tmp_path, 1) as machines:
+        machine = Terminal(machines, machines.names[0])
+        machine.root(f"export PYTHONPATH={code}:{code}/agents; {ORCHESTRA} install")
+        machine.root("orchestra create deployment web -- sleep 1h && orchestra rollout status deployment/web")
+        assert ADVICE in machine.root(f"{ORCHESTRA} install", 1)
+        assert ADVICE in machine.root(f"{ORCHESTRA} install --upgrade", 1)
+
+        machine.root("orchestra service stop agent && orchestra service stop master")
+        machine.root(f"{ORCHESTRA} install --upgrade")
+        assert machine.root("orchestra version").count(__version__) == 2
+        await machine.until("orchestra exec deployment/web -- echo it runs", "it runs")

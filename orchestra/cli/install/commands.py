@@ -27,7 +27,7 @@ from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
-from orchestra.hosts.fleet.kept_store import read_remains
+from orchestra.hosts.fleet.kept.store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import LOCAL_MASTER, MANAGED_FLAGS, is_older
 from orchestra.hosts.fleet.progress import FleetProgress

@@ -34,7 +34,6 @@ from orchestra.hosts.doctor.local_machine import (
 )
 from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.doctor.versions import release_python_findings
 from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.services.layout import MASTER, ROLES
 from orchestra.objects.findings.failed_checks import FAILED_CHECK, failed_check_findings
@@ -85,7 +84,6 @@ def _machine_checks(
     checks = host_checks(facts, purpose)
     checks["namespaces"] = lambda: namespace_findings(purpose, try_namespaces)
     checks["rootless agents"] = lambda: rootless_findings(purpose)
-    checks["the installed Python"] = lambda: release_python_findings(facts)
     checks["the ingress proxy"] = lambda: route_findings(facts, purpose, has_routes=cluster.has_routes)
     if cluster.has_scrapers and purpose.kubelet_port.role in purpose.roles:
         checks["the kubelet's port"] = lambda: kubelet_port_findings(facts.firewalls, purpose.kubelet_port)

@@ -29,7 +29,7 @@ from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
-from orchestra.hosts.fleet.kept_store import read_remains
+from orchestra.hosts.fleet.kept.store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
@@ -283,7 +283,8 @@ async def upgrade(session: Session) -> int:
         target_release = await bundles.release()
         await too_old.refuse_old_target(bundles)
         await too_old.refuse_running_old_hosts(fleet.working)
-        if (stopped := list(filter(too_old.old_version, remotes))) and not options.dry_run:
+        stopped = list(filter(too_old.old_version, remotes))
+        if stopped and not options.dry_run:
             await too_old.switch_stopped_hosts(fleet, bundles, stopped)
             _check_no_host_failed(stopped)
             fleet.print_line("To start the cluster, run: orchestra fleet up")

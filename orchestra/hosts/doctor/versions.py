@@ -1,23 +1,11 @@
-"""The checks of `orchestra doctor` on the versions of Orchestra and of its Python."""
+"""The check of `orchestra doctor` on the versions of Orchestra."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 from orchestra.base.versions import orchestra_version_of
-from orchestra.hosts.doctor.facts import MachineFacts
-from orchestra.hosts.services.layout import INSTALL_DIR
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.pb import core
-
-
-def release_python_findings(facts: MachineFacts) -> Iterator[Finding]:
-    """Yields a finding if the installed Orchestra links to the host's Python, as older versions made it."""
-    if facts.release_python and "/parts/" not in facts.release_python:
-        yield Finding(
-            f"{INSTALL_DIR} uses {facts.release_python}, which an upgrade of the distribution may remove",
-            "run `sudo orchestra install --upgrade`, or `orchestra fleet upgrade`",
-            is_fatal=False,
-        )
 
 
 def version_findings(

@@ -12,7 +12,7 @@ from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.final_check import check_host
 from orchestra.hosts.fleet.haproxy import ensure_haproxy
-from orchestra.hosts.fleet.kept_volumes import adopt_kept_volumes
+from orchestra.hosts.fleet.kept.volumes import adopt_kept_volumes
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.master_files import ensure_master_files
 from orchestra.hosts.fleet.operation import FleetOperation

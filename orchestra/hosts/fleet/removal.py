@@ -11,8 +11,8 @@ from orchestra.hosts.fleet import firewalls, restoring
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient, UnlistedMachine
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.kept_store import Remains, delete_kept_stores, keep_store
-from orchestra.hosts.fleet.kept_volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
+from orchestra.hosts.fleet.kept.store import Remains, delete_kept_stores, keep_store
+from orchestra.hosts.fleet.kept.volumes import MANIFEST_NAME, KeptVolume, record_kept_volumes
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RECORD_FILES, RemoteHost, settings_path
@@ -261,8 +261,9 @@ async def _stop_pods(remote: RemoteHost, data_dir: str) -> None:
 
     `orchestra agent --reset` would kill them, and a database could then lose data in a volume or a hostPath.
     """
-    has_pods = not (await remote.shell.run(_HAS_PODS, data_dir, check=False)).code
-    if has_pods and (why := await stop_pods_and_spawner(remote)):
+    if (await remote.shell.run(_HAS_PODS, data_dir, check=False)).code:
+        return
+    if why := await stop_pods_and_spawner(remote):
         remote.show_note(f"warning: its pods are killed without a stop signal: {why}")
 
 

@@ -85,7 +85,8 @@ async def switch_stopped_hosts(
 
 async def _switch(copies: dict[RemoteHost, str], remote: RemoteHost) -> None:
     # The old spawner outlives its agent, and the new agent would refuse it.
-    if remote.installed.has_joined(AGENT) and (why := await removal.stop_pods_and_spawner(remote)):
+    why = await removal.stop_pods_and_spawner(remote) if remote.installed.has_joined(AGENT) else ""
+    if why:
         raise OrchestraError(f"its pods have not stopped: {why}")
     await releases.switch(remote.shell, copies[remote])
     remote.installed = replace(remote.installed, release=copies[remote])

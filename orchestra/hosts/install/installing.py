@@ -15,9 +15,9 @@ from orchestra.base.versions import REPORTED_VERSION
 from orchestra.hosts.doctor.edge import web_port_findings
 from orchestra.hosts.doctor.firewalls import masters_ports_advice
 from orchestra.hosts.doctor.purpose import MachinePurpose
-from orchestra.hosts.fleet import kept_volumes, removal, too_old
+from orchestra.hosts.fleet import removal, too_old
 from orchestra.hosts.fleet.bundles import releases
-from orchestra.hosts.fleet.kept_volumes import announce_kept_volumes
+from orchestra.hosts.fleet.kept.volumes import announce_kept_volumes, manifest_path, read_manifest
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.plans import is_older
 from orchestra.hosts.fleet.remote import LOCAL_HEAD, RemoteHost
@@ -184,11 +184,11 @@ class Installer:
                 await joining.start_node(self._launch, machine, join=None)
             else:
                 await joining.wait_until_node_is_ready(machine)
-        volumes, _ = await kept_volumes.read_manifest(machine)
+        volumes, _ = await read_manifest(machine)
         if volumes:
             machine.show_note(
                 "has volumes of an earlier installation. If they are from another cluster, copy "
-                f"{kept_volumes.manifest_path(machine)} to a master, and run `orchestra create -f` with it"
+                f"{manifest_path(machine)} to a master, and run `orchestra create -f` with it"
             )
 
     async def _upgrade(self) -> None:

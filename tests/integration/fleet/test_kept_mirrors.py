@@ -4,7 +4,7 @@ import io
 from pathlib import Path
 
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
-from orchestra.hosts.fleet.kept_volumes import read_manifest, record_kept_volumes
+from orchestra.hosts.fleet.kept.volumes import read_manifest, record_kept_volumes
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.progress import FleetProgress

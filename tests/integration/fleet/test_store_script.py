@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from orchestra.hosts.fleet.kept_store import _SAVE
+from orchestra.hosts.fleet.kept.store import _SAVE
 from tests.needs import needs
 
 

@@ -1,7 +1,7 @@
 """An uninstalled cluster keeps its Secrets beside its data."""
 
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
-from orchestra.hosts.fleet.kept_store import read_remains
+from orchestra.hosts.fleet.kept.store import read_remains
 
 
 async def test_a_cluster_whose_masters_do_not_answer_may_have_data():

@@ -8,7 +8,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.install.accounts import invoking_accounts
 from orchestra.hosts.fleet.inventory.files import inventory_text, load_inventory
 from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
-from orchestra.hosts.fleet.kept_volumes import in_creation_order, mark_superseded, reusable_volume
+from orchestra.hosts.fleet.kept.volumes import in_creation_order, mark_superseded, reusable_volume
 from orchestra.hosts.fleet.plans import Installation, context_server, settings_of
 from orchestra.hosts.install.machine import refuse_foreign_data
 from orchestra.hosts.install.plan import InstallRequest, desired_host, parse_changes, unfinished_join

@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
-from orchestra.hosts.fleet.kept_projects import DataObject, read_data_objects
+from orchestra.hosts.fleet.kept.projects import DataObject, read_data_objects
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.restoring import RESTORE_FOLDER
 from orchestra.objects.kinds import CONFIG_MAP, PERSISTENT_VOLUME

@@ -4,7 +4,7 @@ Uninstalling deletes the cluster's store, and with it the PersistentVolume objec
 folders. So `record_kept_volumes` writes a manifest of these objects next to the folders. When the host
 becomes a node again, `adopt_kept_volumes` creates them in the cluster. Each is reserved for its former claim,
 so a new claim with the same namespace and name gets the data. The manifest also has the "data objects" of the
-Compose projects that use the volumes (see `kept_projects.py`).
+Compose projects that use the volumes (see `projects.py`).
 
 A "provisioned" volume is one whose folder Orchestra has created.
 """
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
-from orchestra.hosts.fleet.kept_projects import DataObject, data_objects_for, follow_renamed_node
+from orchestra.hosts.fleet.kept.projects import DataObject, data_objects_for, follow_renamed_node
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS
