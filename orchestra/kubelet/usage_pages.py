@@ -161,12 +161,10 @@ class KubeletPages:
                     values["seen_seconds"] = now_ns // NS_PER_SECOND
         self._counters = stats.counters
         # Merge in `stats.pods`, a separate measurement of the current CPU and memory usage. Skip a container
-        # that has no counters, because it has exited between the two measurements. But skip none if the agent
-        # is older than Orchestra 0.5.0, and so sends no counters at all.
-        has_counters = any("cpu_ns" in each.values for each in stats.counters)
+        # that has no counters, because it has exited between the two measurements.
         for pod in stats.pods:
             for name, usage in (("", pod.usage), *((each.name, each.usage) for each in pod.containers)):
-                if name in self._values[pod.uid] or not has_counters:
+                if name in self._values[pod.uid]:
                     values = self._values[pod.uid][name]
                     values["cpu_millis"] = usage.cpu_millis
                     values.setdefault("working_set_bytes", usage.memory_bytes)
@@ -176,16 +174,14 @@ class KubeletPages:
         result = []
         for each in self._counters:
             # The entry with a pod's totals has the pod's name and namespace, since a pod may still run after
-            # its object is deleted. An older agent omits them, and they are then taken from the Pod object.
-            stored_pod = self._pods.get(each.uid, core.Pod())
-            name = each.name or stored_pod.metadata.name
-            if not name or each.container or each.interface or each.volume or each.device:
+            # its object is deleted.
+            if not each.name or each.container or each.interface or each.volume or each.device:
                 continue
             pod = core.Pod()
-            pod.metadata.name = name
-            pod.metadata.namespace = each.namespace or stored_pod.metadata.namespace
+            pod.metadata.name = each.name
+            pod.metadata.namespace = each.namespace
             pod.metadata.uid = each.uid
-            images = _images(stored_pod)
+            images = _images(self._pods.get(each.uid, core.Pod()))
             for container in filter(None, self._values[each.uid]):
                 pod.spec.containers.add(name=container, image=images.get(container, ""))
             result.append(pod)

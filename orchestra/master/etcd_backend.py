@@ -80,8 +80,7 @@ class EtcdBackend:
     def image_replica_count(self) -> int:
         """Returns how many running masters store images. This master counts even before it is announced."""
         own_name = self.gate.keys.name
-        # The name is "" for a master of an older version, which has no image registry.
-        return len({own_name, *filter(None, self._presence.masters.values())})
+        return len({own_name, *self._presence.masters.values()})
 
     async def live_addresses(self) -> list[str]:
         """Like `addresses()`, but asks etcd now instead of using the result of the background watch."""

@@ -99,7 +99,7 @@ def _initial_keys(settings: MasterSettings) -> pb.MasterKeys:
     elif len(peers) > 1 and not (settings.trusts_local and all(map(is_loopback, peers))):
         raise UsageError(
             "masters that begin together need a secret to know each other by: give each the same --token "
-            "(make one with `openssl rand -hex 16`), or --insecure for an open cluster as in 0.3.0"
+            "(make one with `openssl rand -hex 16`), or --insecure for an open cluster"
         )
     return keys
 

@@ -1,7 +1,6 @@
 """An agent controlled by a test, over the real Session call."""
 
 import asyncio
-from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any
@@ -11,6 +10,7 @@ from orchestra.aio.rpc.limits import Keepalive
 from orchestra.aio.rpc.services import stub
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
+from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from tests.integration.api_master import PATIENT_KEEPALIVE
 from tests.waiting import DEADLINE_SECONDS, Wait
 from tests.wire_format import occurring_twice
@@ -39,7 +39,7 @@ class ScriptedAgent:
         self.sequence = 0
         self.synced = False
         self.drained: list[str] = []
-        self._unread: deque[agent.MasterMessage] = deque()
+        self._shared = SharedUpdateDecoder()
 
     async def send(self, **fields: Any) -> None:
         await self.call.write(agent.AgentMessage(**fields))
@@ -73,14 +73,16 @@ class ScriptedAgent:
             self.drained.append(message.drained.uid)
         if not message.HasField("orders"):
             return
-        assert message.orders.sequence > self.sequence
+        assert message.orders.sequence >= self.sequence
         self.sequence = message.orders.sequence
         self.synced |= message.orders.synced
-        for order in message.orders.orders:
+        for order in self._shared.unpack(message.orders).orders:
             which = order.object.WhichOneof("object")
             obj = getattr(order.object, which)
             if which == "cluster_network":
                 self.cluster = obj
+                continue
+            if which == "node_resources":
                 continue
             held: Any
             key: Any

@@ -86,9 +86,7 @@ async def test_the_doctor_mentions_mirrors_only_if_a_claim_needs_them(shell: She
     await client.create(message(storage_class("mirrored", parameters={"replication": "synchronous"})))
     assert "mirrored" not in (await shell("doctor --role=agent"))[1]
     await client.create(message(claim(storageClassName="mirrored")))
-    assert "needs two nodes that support it, and none does (node n1: the agent is too old)" in await problems(
-        shell
-    )
+    assert "needs two nodes that support it, and none does (node n1: no agent has" in await problems(shell)
 
 
 async def test_a_drain_waits_for_the_second_copy_and_then_for_the_handover(shell: Shell) -> None:

@@ -17,6 +17,7 @@ from orchestra.images.distribution.endpoints import Login, master_endpoint
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
 from orchestra.objects.kinds import NODE
+from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from tests.conformance.place import Place, pod
 from tests.conformance.test_sig_node_images import waiting
 from tests.faulty_registry import FaultyRegistry, gzipped, refusal
@@ -112,13 +113,13 @@ async def test_mistakes(site):
         await site.client(await site.user("ann", "edit")).prune_images("n1")
 
 
-async def test_an_old_agent(site):
-    async with agent_of(site.cluster.servers[(await site.cluster.leader()).name], "old") as old:
-        await old.connect()
+async def test_a_simulated_node(site):
+    async with agent_of(site.cluster.servers[(await site.cluster.leader()).name], "fake") as fake:
+        await fake.connect(labels={RUNTIME_LABEL: "simulated"})
         code, out, err = await site.run("image prune")
-        await site.owner.delete(NODE, "", "old")
+        await site.owner.delete(NODE, "", "fake")
     assert (code, "node/n1: " in out, "node/n2: " in out) == (1, True, True)
-    assert err == 'error: node/old: the agent of node "old" is too old for images (0.3.0): upgrade it\n'
+    assert err == 'error: node/fake: node "fake" is simulated, so it has no answer\n'
 
 
 async def test_pull_secrets(site, monkeypatch):

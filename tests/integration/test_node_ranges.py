@@ -10,7 +10,6 @@ import pytest
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import POD_CIDR_LIMITS, POD_CIDRS
-from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL, POD_NETWORK, PODS, VXLAN, ZONE_LABEL
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
@@ -116,17 +115,6 @@ async def test_a_full_range_doubles_until_it_meets_a_node(master: Master, join: 
     assert why in late.networks["late"].why_no_cidrs
     await master.objects.delete(NODE, "", "neighbour")
     await late.until(lambda: own(late) == "10.244.16.0/24")
-
-
-async def test_the_first_range_waits_for_old_agents(join: Join) -> None:
-    await join("fake", labels={RUNTIME_LABEL: "simulated"})
-    await join("old", labels={RUNTIME_LABEL: "namespaces"})
-    new = await join("new")
-    assert "node old has an agent of version 0.3.0" in new.networks["new"].why_no_cidrs
-    await join("old", HOST)
-    await new.until(lambda: own(new) == "10.244.0.0/24")
-    await join("older", labels={RUNTIME_LABEL: "host"})
-    assert own(await join("newer")) == "10.244.1.0/24"
 
 
 async def test_two_leaders_never_give_one_range_twice(master: Master, join: Join) -> None:

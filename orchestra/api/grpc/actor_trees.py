@@ -10,7 +10,7 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.base.errors import ApiError, BadRequest, NotFound, NotSupported, Unavailable
+from orchestra.base.errors import ApiError, BadRequest, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
 from orchestra.pb import api_v1_pb2 as api
@@ -70,8 +70,6 @@ class ActorTrees:
         report = None if session is None else await hub.usage_queries.ask_actors(session)
         if report is None:
             raise Unavailable(f'the agent of node "{request.node}" does not answer')
-        if not report.HasField("actors"):
-            raise NotSupported(f'the agent of node "{request.node}" is too old to show its actors')
         return report.actors
 
     async def of_masters(self) -> list[api.ActorsResponse]:
@@ -101,7 +99,7 @@ class ActorTrees:
             async with asyncio.timeout(seconds):
                 return api.ActorsResponse.FromString(await peer.unary(_ACTORS, request, context=None))
         except (ApiError, TimeoutError) as error:
-            # A master that is down is reported elsewhere, and one of 0.6.0 lacks the method.
+            # A master that is down is reported elsewhere.
             log.debug("a master does not tell its actors", address=address, why=error)
             return None
         finally:

@@ -102,11 +102,6 @@ async def stream_command(
     session = hub.session(node)
     if session is None:
         raise Unavailable(f'the agent of node "{node}" is not connected')
-    # Agents do not announce support for CopyCommands. It came in the same release as support for managing
-    # container images, which they do announce (`has_images`).
-    supports_copy_commands = session.has_images
-    if not supports_copy_commands:
-        raise BadRequest(f'the agent of node "{node}" is too old for volumes (0.3.0): upgrade it')
 
     def make_open_message(stream_id: str) -> agent.MasterMessage:
         return agent.MasterMessage(

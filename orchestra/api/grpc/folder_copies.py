@@ -94,10 +94,8 @@ async def _look(hub: "AgentHub", folder: HostFolder, measure_seconds: float = 0)
     found: list[tuple[str, CopyResult]] = []
     origins: list[str] = []
     for node in folder.nodes:
-        if (session := hub.session(node)) is None:
+        if hub.session(node) is None:
             continue
-        if not session.copies_host_folders:
-            raise BadRequest(f'the agent of node "{node}" is too old to copy host paths: upgrade it')
         command = _command(CopyCommand.LOOK, folder, node)
         command.host_folder.records[:] = (each.encode() for each in _records_of(hub, folder))
         if measure_seconds and not found:

@@ -119,9 +119,6 @@ class ImagesService:
             # While the leading master changes, even the agent of a Ready node has no session.
             is_reconnecting = hub.is_awaiting_new_leader(node)
             raise Unavailable(why, kind="nodes", name=node, not_done=is_reconnecting)
-        agent_supports_image_commands = session.has_images
-        if not agent_supports_image_commands:
-            raise BadRequest(f'the agent of node "{node}" is too old for images (0.3.0): upgrade it')
 
         def open_message(stream_id: str) -> agent.MasterMessage:
             return agent.MasterMessage(open_stream=agent.OpenStream(id=stream_id, images=command))

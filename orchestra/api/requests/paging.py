@@ -1,6 +1,6 @@
 """Paging of gRPC responses, so that each fits into the 4 MiB that gRPC libraries accept by default.
 
-`wants_pages` and `page_of` split a list only if the request has a `limit`, because older clients expect the
+`wants_pages` and `page_of` split a list only if the request has a `limit`, because other callers expect the
 whole list.
 """
 

@@ -145,8 +145,6 @@ class PodStreams:
                 description = f'page of node "{node}"'
                 await _wait_for_agent(hub, node)
                 session = session_of_node(hub, node)
-                if not session.serves_kubelet_api:
-                    raise BadRequest(f'the agent of node "{node}" is too old to serve this page: upgrade it')
             elif node:
                 uid = ""
                 description = f'port {_validated_port(request)} of node "{node}"'
@@ -275,6 +273,8 @@ async def open_stream(
     message for the agent, given the relay's ID. `inputs` are passed on to the agent. Streams with
     `for_master` have their own limit on the number of relays, apart from users' streams.
     """
+    if session.is_simulated:
+        raise BadRequest(f'node "{session.node}" is simulated, so it has no {description}')
     relay = hub.relays.open(session.node, f"the {description}", inputs, for_master=for_master)
     try:
         session.outbox.send(make_open_message(relay.id))

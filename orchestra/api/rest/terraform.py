@@ -2,7 +2,7 @@
 
 Their Kubernetes provider ignores annotations in the domain `kubernetes.io`, and plans to remove any other
 annotation that the user's configuration lacks. Orchestra's annotations cannot be renamed into that domain,
-because users' programs and the agents of earlier releases read them.
+because users' programs and agents read them.
 
 So `rendering.py` omits them when it sends a single object to this provider, which it recognizes by its
 User-Agent. The provider's updates may then lack them, so `writing.py` keeps such an update from deleting

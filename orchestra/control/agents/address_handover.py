@@ -14,7 +14,7 @@ from orchestra.base.errors import BadRequest
 from orchestra.control.agents.hub import AgentHub
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.network.compose.pods import networks_in
-from orchestra.objects.pods.network import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
+from orchestra.objects.pods.network import HANDOVER_SECONDS
 from orchestra.objects.traffic.peers import own_addresses
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.informer import BY_NODE
@@ -78,8 +78,4 @@ async def _make_forget(hub: AgentHub, node: str, addresses: Collection[str]) -> 
     await session.outbox.applied()
     if session.outbox.closed:
         return False
-    if session.forgets_addresses:
-        return await hub.usage_queries.ask_to_forget(session, addresses)
-    # An older agent does both by itself, soon after it has acknowledged the updates.
-    await asyncio.sleep(REUSE_DELAY_SECONDS)
-    return True
+    return await hub.usage_queries.ask_to_forget(session, addresses)

@@ -119,7 +119,7 @@ def _sessions_to_ask(hub: AgentHub, request: logs.DeletedPodsRequest) -> tuple[l
     """Returns the sessions, and the number of further nodes that may have matching pods."""
     nodes = [request.node] if request.node else hub.informers.of(NODE).names()
     connected = [session for session in map(hub.session, nodes) if session is not None]
-    sessions = [each for each in connected if each.keeps_logs]
+    sessions = [each for each in connected if not each.is_simulated]
     if len(sessions) > _NODES_MAX:
         sessions = [each for each in sessions if request.namespace in each.kept_log_namespaces]
     return sessions[:_NODES_MAX], len(nodes) - len(connected) + len(sessions[_NODES_MAX:])

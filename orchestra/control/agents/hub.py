@@ -161,7 +161,7 @@ class AgentHub:
         self.tags = TagFeed(objects.store, self.rounds)
         self.routes = RouteFeed(self._sessions)
         self.vpn = VpnFeed(self._sessions, self._feed.policies.set_vpn)
-        self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions, self.usage_queries)
+        self._loads = LoadFeed(loads or PodLoads(objects.clock), self._sessions)
         self.resources = ResourceFeed(informers, self._sessions, space or CapacityTracker())
         self._csi = CsiFeed(objects, informers, self._sessions)
         pod_cidrs = PodCidrAllocator(objects, informers)

@@ -48,13 +48,9 @@ from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.objects.nodes.declared_features import (
-    CLASS_RESOURCES,
     DECLARED_FEATURES,
     features_to_start,
-    supported_features,
 )
-from orchestra.objects.pods.isolation import USER_NAMESPACES_LABEL
-from orchestra.objects.pods.restrictions import has_user_namespace
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.security.access.calls import CALLER
@@ -135,17 +131,10 @@ class SessionOpener:
             slot.release()
             raise
         session = self._new_session(register, clock, slot, has_certificate)
-        # `takes_tokens` says that the agent supports ServiceAccount tokens inside the updates of its pods.
-        if register.takes_tokens:
-            session.sign_pod_token = self.token_signer()
-        features = supported_features(register.declared_features)
-        if not register.prepares_claims or not features.issuperset(DECLARED_FEATURES):
-            # An agent of 0.4.0 would ignore `hostUsers: false`, on which Pod Security relies. One that
-            # prepares claims is newer, and rejects such a pod if its node has no user namespaces.
-            honors_host_users = register.prepares_claims or USER_NAMESPACES_LABEL in register.labels
-            session.is_too_old_for = partial(
-                self._needs_newer_agent, features, register.prepares_claims, honors_host_users
-            )
+        session.sign_pod_token = self.token_signer()
+        features = frozenset(register.declared_features)
+        if not features.issuperset(DECLARED_FEATURES):
+            session.is_too_old_for = partial(self._needs_newer_agent, features)
         self.sessions.add(session)
         # This is repeated because the agent's previous stream may have broken during the waits above.
         self.crash_detector.agent_registered(
@@ -153,25 +142,14 @@ class SessionOpener:
         )
         return session, register
 
-    def _needs_newer_agent(
-        self, features: frozenset[str], prepares_claims: bool, honors_host_users: bool, pod: core.Pod
-    ) -> bool:
-        """Whether an old agent would start this pod without something it needs. If so, records an Event."""
+    def _needs_newer_agent(self, features: frozenset[str], pod: core.Pod) -> bool:
+        """Whether an agent would start this pod without a feature that it needs. If so, records an Event."""
         if pod.status.HasField("startTime") or pod.metadata.HasField("deletionTimestamp"):
             return False
-        if pod.spec.resourceClaims and not prepares_claims:
-            reason = "FailedPrepareDynamicResources"
-            missing = ["ResourceClaims"]
-        else:
-            reason = "PodFeatureUnsupported"
-            missing = [each for each in features_to_start(pod.spec) if each not in features]
-            if pod.status.HasField("extendedResourceClaimStatus") and CLASS_RESOURCES not in features:
-                missing.append(CLASS_RESOURCES)
-            if has_user_namespace(pod.spec) and not honors_host_users:
-                missing.append("user namespaces")
+        missing = [each for each in features_to_start(pod.spec) if each not in features]
         if missing:
             why = f"The agent of the node {pod.spec.nodeName} is too old for {', '.join(missing)}: upgrade it"
-            self.recorder.record(pod, "Warning", reason, why)
+            self.recorder.record(pod, "Warning", "PodFeatureUnsupported", why)
         return bool(missing)
 
     def _name_taken(self, register: agent.Register, why: str) -> agent.MasterMessage:
@@ -192,7 +170,7 @@ class SessionOpener:
             clock,
             slot,
             Supervisor(f"session/{node}", rng=objects.rng, parent=self.supervisor),
-            Outbox(node, self.rounds, register.bookmark if register.HasField("bookmark") else None),
+            Outbox(node, self.rounds, register.bookmark),
             PodReportWriter(objects, self.feed.pods, node, self.writes, is_restricted=has_certificate),
             partial(NodeStatusWriter, objects, node),
             partial(VolumeReportWriter, objects, self.informers, self.recorder, node, self.restored_ns()),

@@ -1,6 +1,6 @@
 """The leader's state for one agent's session.
 
-An `AgentSession` holds the agent's identity and capabilities, its outbox, and the tasks that write its
+An `AgentSession` holds the agent's identity, its outbox, and the tasks that write its
 reports to the API.
 """
 
@@ -22,6 +22,7 @@ from orchestra.control.agents.reports.node_clock import NodeClock
 from orchestra.control.agents.reports.node_status import NodeStatusWriter
 from orchestra.control.agents.reports.pods import PodReportWriter
 from orchestra.control.agents.reports.volumes import VolumeReportWriter
+from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 
@@ -54,35 +55,19 @@ class AgentSession:
         # Whether the spawner will call the leader after a crash of the agent, to confirm that the pods still
         # run. If so, the node stays Ready for a short time after the stream breaks, to wait for that call.
         self.attended = register.attended
-        # The next five flags say which features the agent supports; older releases lack some of them.
-        # Commands to list, pull and remove images.
-        self.has_images = register.HasField("images")
-        # The message FollowLoads, which asks for the resource usage of pods of HorizontalPodAutoscalers.
-        self.follows_loads = register.follows_loads
-        # Requests for the node's own log files.
-        self.serves_kubelet_api = register.serves_kubelet_api
-        # The message NodeResources, which lists the Node's extended resources, and the directories whose free
-        # disk space the agent should report. Only agents that support it set `disk_free_bytes`.
-        self.follows_resources = register.HasField("disk_free_bytes")
-        # The longer intervals between heartbeats and between keepalive pings that large clusters use.
-        self.follows_pace = register.follows_pace
-        self.copies_host_folders = register.copies_host_folders
-        self.injects_faults = register.injects_faults
-        self.forgets_addresses = register.forgets_addresses
-        # Being a witness of long leases, and whether the last Welcome has said that the node is one.
-        self.can_witness = register.can_witness
+        # A simulated agent runs no processes, and serves no streams.
+        self.is_simulated = register.labels.get(RUNTIME_LABEL) == "simulated"
+        # Whether the agent measures a disk, so that 0 free bytes mean a full one.
+        self.has_disk = register.HasField("disk_free_bytes")
+        # Whether the last Welcome has said that the node is a witness of long leases.
         self.is_witness = False
-        # Queries for deleted pods, and the namespaces of which the agent has last reported to have some.
-        self.keeps_logs = register.keeps_logs
+        # The namespaces of which the agent has last reported to keep deleted pods' logs.
         self.kept_log_namespaces: tuple[str, ...] = ()
         # Whether the agent has, or has been sent, a configuration as the gateway of the VPN for laptops and
-        # phones. It is None if the agent does not support the VPN.
-        self.has_vpn_config = register.has_vpn_config if register.HasField("has_vpn_config") else None
-        # The attachable CSI volumes that the agent has last reported as in use. It is None if the agent does
-        # not support CSI.
-        self.volumes_in_use: agent.VolumesInUse | None = None
-        if register.HasField("volumes_in_use"):
-            self.volumes_in_use = agent.VolumesInUse(names=register.volumes_in_use.names)
+        # phones.
+        self.has_vpn_config = register.has_vpn_config
+        # The attachable CSI volumes that the agent has last reported as in use.
+        self.volumes_in_use = agent.VolumesInUse(names=register.volumes_in_use.names)
         # Wakes the task that writes `volumes_in_use` to the Node. It is None until that task is needed.
         self.volumes_in_use_changed: asyncio.Event | None = None
         # Signs the ServiceAccount token that is sent along with a new pod. The default produces no token.
@@ -119,7 +104,7 @@ class AgentSession:
         self.is_on_leader = False
         # Whether the agent has authenticated with its node's certificate.
         self.has_certificate = False
-        # How the node's machine is connected. It is None for an agent that cannot join a mesh.
+        # How the node's machine is connected. It is None for a simulated node.
         self.uplink: agent.Uplink | None = None
         # Whether the leader has reached the agent through the NAT in front of it.
         self.has_open_nat = False

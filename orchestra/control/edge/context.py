@@ -99,7 +99,6 @@ class Edge(Actor):
         self.proxies = Proxies(
             nodes, feed, self._selection_changed, self.front_status_changed, self.rejections_changed
         )
-        self.proxies.sign_in_support_changed = self._sign_in_support_changed
         self.secrets = TlsSecrets(context.informers.of(SECRET))
         self.front_services = FrontServices(context, self.proxies)
         # The next two attributes are for `insight/route_checks`, which tells users why a route does not work.
@@ -144,14 +143,6 @@ class Edge(Actor):
                 self._has_changes.clear()
                 self._is_flushed.set()
             await asyncio.sleep(0)
-
-    def why_proxy_is_outdated(self, source: str) -> str:
-        """Returns why the proxy of some node is too old for a source's rules, or "" if none is."""
-        return self.proxies.why_sign_in_is_unserved() if self.table.requires_sign_in(source) else ""
-
-    def _sign_in_support_changed(self) -> None:
-        for source in self.table.sign_in_sources():
-            self.rejections_changed(source)
 
     def _table_changed(self) -> None:
         self._has_changes.set()

@@ -8,12 +8,9 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure.nodes import NodePlace, guarded_public_place
 from orchestra.objects.names import PROXY_LABEL
-from orchestra.objects.network.route_revisions import SIGN_IN_REVISION
 from orchestra.objects.network.sites import SITE_LABEL, is_dns_name, is_public
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL
 from orchestra.objects.pods.readiness import is_ready
@@ -82,8 +79,8 @@ class _NodeSummary(NamedTuple):
     # The value of PROXY_LABEL: "true" selects the node for the proxy, "false" excludes it, and "" means that
     # the label is not set.
     proxy_label: str
-    # Whether the node has an agent, of a release that can run the proxy.
-    supports_proxy: bool
+    # False for a Node that a user has created.
+    has_agent: bool
     is_ready: bool
     # Whether the node's pods get IP addresses of their own. Otherwise they all use the host's network.
     has_pod_network: bool
@@ -113,17 +110,13 @@ def _summarize(node: core.Node) -> _NodeSummary:
     )
     names = (each.address for each in node.status.addresses if each.type == "ExternalDNS")
     external = (*filter(is_dns_name, names), *external)
-    # An agent puts its Orchestra version into kubeletVersion. A Node where that is empty has no agent.
-    release = orchestra_version_of(node.status.nodeInfo.kubeletVersion)
-    # Orchestra 0.3 and 0.4 have no proxy.
-    supports_proxy = bool(release) and not release.startswith(("0.3.", "0.4."))
     label = node.metadata.labels.get(PROXY_LABEL, "")
     has_pod_network = node.metadata.labels.get(NETWORK_LABEL, HOST) != HOST
     created = node.metadata.creationTimestamp.seconds
     return _NodeSummary(
         created,
         label,
-        supports_proxy,
+        bool(node.status.nodeInfo.kubeletVersion),
         is_ready(node),
         has_pod_network,
         internal,
@@ -140,11 +133,9 @@ def _select_nodes(nodes: Mapping[str, _NodeSummary]) -> list[str]:
     """
     labelled = [name for name, node in nodes.items() if node.proxy_label == "true"]
     if labelled:
-        return sorted(name for name in labelled if nodes[name].supports_proxy)
+        return sorted(name for name in labelled if nodes[name].has_agent)
     eligible = [
-        (node.created, name)
-        for name, node in nodes.items()
-        if node.supports_proxy and node.proxy_label != "false"
+        (node.created, name) for name, node in nodes.items() if node.has_agent and node.proxy_label != "false"
     ]
     return sorted(name for _, name in sorted(eligible)[:NODES_MAX])
 
@@ -176,11 +167,6 @@ def _changed_keys(one: Mapping[str, object], other: Mapping[str, object]) -> lis
     return sorted({key for key, _ in dict(one).items() ^ dict(other).items()})
 
 
-def _lacks_sign_in(report: routes.ProxyReport) -> bool:
-    """Whether a report is from a working proxy whose agent does not know `Access.sign_in`."""
-    return bool(report.ports) and report.routes_revision < SIGN_IN_REVISION
-
-
 class Proxies:
     """Watches the Nodes and their proxies' reports.
 
@@ -202,8 +188,6 @@ class Proxies:
         self._selection_changed = selection_changed
         self._front_status_changed = front_status_changed
         self._refusals_changed = refusals_changed
-        # Called when the result of `why_sign_in_is_unserved` may have changed.
-        self.sign_in_support_changed: Callable[[], None] = lambda: None
         self._nodes = {node.metadata.name: _summarize(node) for node in nodes.list()}
         self._reports: dict[str, routes.ProxyReport] = {}
         # (front, node) -> whether REPORT_SECONDS have passed. It has an entry while a report is awaited.
@@ -233,14 +217,13 @@ class Proxies:
         has_eligibility_changed = (
             before is None
             or after is None
-            or (before.proxy_label, before.supports_proxy) != (after.proxy_label, after.supports_proxy)
+            or (before.proxy_label, before.has_agent) != (after.proxy_label, after.has_agent)
         )
         if has_eligibility_changed and not self._cannot_affect_selection(name, before, after):
             self.selected_nodes = _select_nodes(self._nodes)
         if previous != self.selected_nodes:
             selected = set(self.selected_nodes)
             self._is_overdue = {key: value for key, value in self._is_overdue.items() if key[1] in selected}
-            self.sign_in_support_changed()
             self._selection_changed(
                 sorted({*self.selected_nodes} - {*previous}), sorted({*previous} - {*self.selected_nodes})
             )
@@ -283,8 +266,6 @@ class Proxies:
         self._reports[node] = report
         for name in _changed_keys(before.refused, report.refused):
             self._refusals_changed(name)
-        if _lacks_sign_in(before) != _lacks_sign_in(report):
-            self.sign_in_support_changed()
         return before
 
     def current_reports(self) -> dict[str, routes.ProxyReport]:
@@ -296,13 +277,6 @@ class Proxies:
         """Returns each node, front and port that was last reported. A proxy outlives its agent's session."""
         nodes = (node for node in self.selected_nodes if node in self._reports)
         return [(node, front, port) for node in nodes for front, port in self._reports[node].ports.items()]
-
-    def why_sign_in_is_unserved(self) -> str:
-        """Returns why a proxy responds with 503 to the rules that require sign-in, or "" if none does."""
-        for node in self.selected_nodes:
-            if node in self._reports and _lacks_sign_in(self._reports[node]):
-                return f"the agent of node {node} is too old for {SIGN_IN}: upgrade it"
-        return ""
 
     def refusal_reason(self, name: str) -> str:
         """Returns why a proxy has refused some rules or a certificate, or "" if none has.
@@ -368,4 +342,4 @@ class Proxies:
             return "the cluster has no node"
         if all(node.proxy_label == "false" for node in self._nodes.values()):
             return f"every node has the label {PROXY_LABEL}=false"
-        return "the agents of the nodes that may run the proxy are too old for it: upgrade them"
+        return "no agent has registered any of the nodes that may run the proxy"

@@ -34,7 +34,7 @@ class Master:
     other_addresses: Sequence[str] = ()
     is_voter: bool = True
     is_up: bool = True
-    # None if it does not answer, or is too old for faults.
+    # None if it does not answer.
     daemon: Daemon | None = None
 
     def _endpoints(self) -> list[tuple[str, int]]:

@@ -9,7 +9,6 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.insight.exposure.findings import (
     inherited_findings,
     misplaced_findings,
-    old_agent_findings,
     old_project_findings,
 )
 from orchestra.control.insight.sources import InsightSources, MastersInfo
@@ -17,7 +16,7 @@ from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.cluster import actor_findings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.findings.masters import master_findings, sign_in_outage
-from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, NODE, SERVICE_CIDR, STATEFUL_SET
+from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, SERVICE_CIDR, STATEFUL_SET
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import insight_v1_pb2 as pb
@@ -100,9 +99,9 @@ class PolledState:
 
     async def poll_exposure(self) -> None:
         informers = self._hub.informers
-        found = list(old_agent_findings(informers.of(NODE).list()))
         workload_kinds = DEPLOYMENT, STATEFUL_SET, DAEMON_SET, JOB
-        found += old_project_findings(each for kind in workload_kinds for each in informers.of(kind).list())
+        workloads = (each for kind in workload_kinds for each in informers.of(kind).list())
+        found = list(old_project_findings(workloads))
         if (home := self._sources.home) is not None:
             pods = iterate_time_sliced(home.pods_away())
             found += misplaced_findings([pod async for pod in pods if home.is_misplaced(pod)])

@@ -139,8 +139,7 @@ async def _ask_proxies(
     async def ask(node: str) -> agent.RouteReport | None:
         session = hub.session(node)
         report = None if session is None else await hub.usage_queries.ask_routes(session, query_for(node))
-        # An agent that is too old to count requests answers without the field.
-        return report.routes if report is not None and report.HasField("routes") else None
+        return None if report is None else report.routes
 
     # A node's ProxyReport is empty while the node has no routes.
     nodes = sorted(

@@ -9,7 +9,7 @@ from collections.abc import Coroutine, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from orchestra.base.errors import ApiError, BadRequest, Forbidden, OrchestraError
+from orchestra.base.errors import ApiError, Forbidden, OrchestraError
 from orchestra.client.revisions import Lister
 from orchestra.control.scheduling.advice.model import ClusterSnapshot
 from orchestra.control.scheduling.advice.request_sizing import Usages
@@ -113,8 +113,7 @@ class ClusterReader:
             items: list[ObjectT] = []
             try:
                 page = await self.access.client.list(kind, namespace, limit=self._limit)
-            except (Forbidden, BadRequest):
-                # A master of an older release answers BadRequest for a kind that it does not know.
+            except Forbidden:
                 self._forbidden.add(kind)
             else:
                 if page.continue_:

@@ -67,7 +67,7 @@ def public_address_of(node: core.Node) -> PublicAddress:
 
 
 def _reported_address(node: core.Node) -> PublicAddress:
-    """Returns what the node's agent has reported, or for an older agent what the Node's addresses show."""
+    """Returns what the node's agent has reported, or without an agent what the Node's addresses show."""
     label = node.metadata.labels.get(PUBLIC_ADDRESS_LABEL)
     if label in tuple(PublicAddress):
         return PublicAddress(label)

@@ -1,14 +1,14 @@
 """The protections that nodes enforce, each with the oldest release whose agent does so.
 
 An older agent ignores what it does not know. So an object cannot gain a protection while such an agent is
-part of the cluster. Add a row for each protection that a release begins to enforce.
+part of the cluster. Add a row for each protection that a release begins to enforce, and remove it once
+OLDEST_PEER enforces it.
 """
 
 from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from orchestra.base.versions import Release, release_of
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.scopes import LONE, SCOPE_ANNOTATION, ScopeRecord
@@ -58,13 +58,7 @@ def _cannot_filter(node: core.Node) -> bool:
 
 
 PROTECTIONS: Final = (
-    Protection("a NetworkPolicy", (0, 7), _is_policy),
     Protection("a NetworkPolicy", (0, 8), _is_policy, _cannot_filter),
-    Protection(SIGN_IN, (0, 7), lambda obj: SIGN_IN in obj.metadata.annotations),
-    Protection(
-        f"{EXPOSURE}: {PRIVATE}", (0, 7), lambda obj: obj.metadata.annotations.get(EXPOSURE) == PRIVATE
-    ),
-    Protection("a private host name", (0, 7), lambda obj: bool(_private_name_scopes(obj)), _is_public),
     Protection("a private host name", (0, 8), lambda obj: LONE in _private_name_scopes(obj), _is_public),
     Protection(
         "the privacy of host names behind hand-written endpoints",

@@ -7,7 +7,7 @@ feature gate if there is one, list it in DECLARED_FEATURES, and yield it in `_ne
 Source: Kubernetes' k8s.io/component-helpers/nodedeclaredfeatures.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from orchestra.pb import core
@@ -31,13 +31,6 @@ DECLARED_FEATURES: Final = (
     RESTART_ALL_CONTAINERS,
     TCP_TUNING,
 )
-# Agents up to 0.6.0 declare nothing, but have these.
-_UNDECLARED_FEATURES: Final = frozenset((RESTART_ALL_CONTAINERS,))
-
-
-def supported_features(declared: Iterable[str]) -> frozenset[str]:
-    """Returns the features of an agent that declares these."""
-    return frozenset(declared) or _UNDECLARED_FEATURES
 
 
 def features_to_start(spec: core.PodSpec) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ FILE_SYSTEM_ERRORS: Final = "FileSystemErrors"
 
 
 def disk_failure(node: core.Node) -> core.NodeCondition | None:
-    """Returns the condition DiskFailure if it is True. Agents up to 0.6.0 do not report it."""
+    """Returns the condition DiskFailure if it is True."""
     for condition in node.status.conditions:
         if condition.type == DISK_FAILURE and condition.status == "True":
             return condition

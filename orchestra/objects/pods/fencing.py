@@ -13,8 +13,7 @@ of a lost node's witnesses are connected, the leader can tell that the node has 
 - A *site lease* lets a node renew its lease for a limited time, with the answer of a witness at its site. A
   node that is alone at its site needs no witness.
 - The *long lease* covers the pods with the annotation LONG_LEASE. The leader and the witnesses both renew it,
-  without a time limit. A node without witnesses never stops these pods. Releases up to 0.6.0 ignore the
-  annotation, so they neither stop such a pinned pod nor replace it.
+  without a time limit. A node without witnesses never stops these pods.
 
 A deletion that explicitly sets the grace period to 0, such as `delete --force`, bypasses fencing.
 """

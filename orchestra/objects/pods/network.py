@@ -10,7 +10,7 @@ from orchestra.base.versions import orchestra_version_of
 from orchestra.objects.pods.path_faults import PathFaultType
 from orchestra.pb import core
 
-# The node label for the kind of network that the agent can give to pods. Version 0.3.0 does not set it.
+# The node label for the kind of network that the agent can give to pods.
 NETWORK_LABEL: Final = "orchestra.dev/network"
 # The label's values. With PODS and VXLAN, each pod has its own IP address. With VXLAN, other nodes can reach
 # that address only through a VXLAN tunnel. With HOST, all pods use the node's network, even those that do not
@@ -36,9 +36,9 @@ USER_NAMESPACE: Final = "UserNamespace"
 # The message of PodNetwork contains this text while the node cannot set up its pod network yet.
 NO_RANGE: Final = "no master has given the node a range of pod addresses"
 # The message of PodNetwork ends with this text if the node has no pod network because its agent runs as an
-# ordinary user. Versions after 0.4.0 use it only if they have no more specific error to report.
+# ordinary user, and has no more specific error to report.
 NOT_ROOT: Final = "the agent does not run as root"
-# This node condition is True while the node can enforce network policies. Agents of version 0.4.0 lack it.
+# This node condition is True while the node can enforce network policies.
 POLICIES_ENFORCED: Final = "PoliciesEnforced"
 # The reason of an Event about a pod whose network policies are not enforced. A node that rejects a pod
 # because it cannot enforce them gives the same reason.
@@ -112,7 +112,7 @@ def why_no_policies(node: core.Node) -> str:
             if condition.status == "True":
                 return ""
             return condition.message or condition.reason or "the node does not say why"
-    return "the node's agent is too old to enforce network policies"
+    return "no agent has reported on this node"
 
 
 def is_network_sysctl(name: str) -> bool:

@@ -226,8 +226,8 @@ def write_copies(volume: storage.PersistentVolume, copies: Copies) -> None:
     annotations = volume.metadata.annotations
     was_held = _hold_reason(read_copies(volume).task)
     fields = {name: value for name, value in asdict(copies).items() if value}
-    # Older versions lack these fields, and reject a record with an unknown field.
-    for name in ("ready", "origin", "folder", "carried"):
+    # 0.7.0 lacks these fields, and rejects a record with an unknown field.
+    for name in ("folder", "carried"):
         if copies.task and not fields["task"][name]:
             del fields["task"][name]
     for chore in fields.get("chores", ()):

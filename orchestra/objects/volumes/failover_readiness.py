@@ -3,8 +3,7 @@
 When the volume's pods have stopped, one *last copy* makes the replica complete. A node that is going down
 waits for that copy.
 
-The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER. They are not fields of
-the record in `copies`, because Orchestra 0.4.0 rejects a record with unknown fields.
+The control plane writes two annotations on the volume, REPLICA_STATE and NO_FAILOVER.
 """
 
 from collections.abc import Iterable

@@ -17,7 +17,7 @@ def why_unsupported(node: core.Node) -> str:
     for condition in node.status.conditions:
         if condition.type == MIRRORS_SUPPORTED:
             return "" if condition.status == "True" else condition.message or "the node does not say why"
-    return "the agent is too old"
+    return "no agent has reported on this node"
 
 
 def why_no_pair(nodes: Sequence[core.Node]) -> str:

@@ -24,8 +24,7 @@ from orchestra.security.pki.keys import load_private
 if TYPE_CHECKING:
     from joserfc.jwk import ECKey, GuestProtocol
 
-# This URL is both the tokens' issuer (`iss`) and an audience (`aud`) of the cluster's API. Masters of release
-# 0.4.0 accept no other audience.
+# This URL is both the tokens' issuer (`iss`) and an audience (`aud`) of the cluster's API.
 AUDIENCE: Final = f"https://{CLUSTER_TLS_NAME}"
 # The audiences of a token whose request names none. The first is kubeadm's default, which programs that were
 # written for Kubernetes expect.

@@ -90,7 +90,7 @@ def announce_term(state: RaftState) -> None:
     The vote requests have to wait for that write. Without the announcement, the other voters would time out
     and become candidates in the same term. A voter that sees the higher term becomes a follower in it, and
     restarts its election timer. Any message with the new term has that effect. This sends an unsolicited
-    pre-vote rejection, because it grants no vote, and older Orchestra versions know that type of message.
+    pre-vote rejection, because it grants no vote.
     """
     # Announce each term only once, and only if the write has lasted for a tick or more. `tick_election` has
     # then made `election_elapsed` negative.

@@ -43,7 +43,7 @@ async def test_a_new_pod_brings_a_token_that_ends_with_the_pod_and_with_the_node
         # A master that relays a session acts as the node, and does not show its credential.
         relay = await master.user("relay", groups=["system:masters"])
         node = relay._replace(as_user="system:node:n1", as_groups=("system:nodes",))
-    call = await open_session(master, node, takes_tokens=True)
+    call = await open_session(master, node)
     one, other = [
         master.client(await master.bearer((await order_of(master, call, name)).token)) for name in "ab"
     ]
@@ -61,7 +61,7 @@ async def test_no_token_comes_unasked_or_past_a_webhook(master):
     node = await master.node("n1")
     call = await open_session(master, node)
     assert not (await order_of(master, call, "of-an-old-agent")).token
-    call = await open_session(master, node, takes_tokens=True)
+    call = await open_session(master, node)
     assert not (await order_of(master, call, "unmounted", automountServiceAccountToken=False)).token
     account = await master.owner.create(core.ServiceAccount(metadata={"name": "gone"}))
     unbound = samples.pod("no-account")

@@ -9,7 +9,6 @@ import pytest
 from orchestra.base.errors import NotFound, PreconditionFailed, Unauthorized
 from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.kinds import SECRET
-from orchestra.security.pki.keys import new_key, public_key_of
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.test_login import tokens_of
 from tests.integration.sign_in.test_provider_sessions import CALLBACK, Visitor
@@ -131,11 +130,3 @@ async def test_only_a_known_name_is_revoked_and_it_stays_so_after_a_restart(prov
         for token in (provider.token("ann"), provider.token("bob", email="third@example.com"), renamed):
             with pytest.raises(Unauthorized, match="is revoked"):
                 await whoami(master, token)
-
-        # A master of an earlier release has an entry like this one.
-        await master.owner.join_master("m2", public_key_of(new_key()))
-        master.backend.gate.credential_cache.members = lambda: ("m1", "m2")
-        code, out, err = await master.run(f"user revoke {BOB}")
-        assert (code, f"user/{BOB} revoked" in out, "accept the user's tokens: m2" in err) == (1, False, True)
-        with pytest.raises(PreconditionFailed, match="until they are upgraded: m2"):
-            await master.owner.revoke("user", BOB)

@@ -86,9 +86,6 @@ class LongLease:
 
     async def run(self, session: MasterSession) -> None:
         """The part of one agent process. Like the real agent, it starts with the first such pod."""
-        if self._node.is_old:
-            self._state = None
-            await self._start_pods(lambda uid: asyncio.sleep(0))
         while not any(needs_long_lease(each.pod) for each in self._node.pods.values()):
             self._has_news.clear()
             await self._has_news.wait()
@@ -126,12 +123,7 @@ class LongLease:
         return any(answers)
 
     def _ask(self, witness: "Node") -> bool:
-        if (
-            witness.session is None
-            or witness.stopped
-            or witness.is_old
-            or not self._node.reaches(witness.name)
-        ):
+        if witness.session is None or witness.stopped or not self._node.reaches(witness.name):
             return False
         return witness.session.answer_as_witness() and witness.reaches(self._node.name)
 

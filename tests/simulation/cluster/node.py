@@ -82,8 +82,6 @@ class Node:
         # The other nodes, and the names of those to which its packets are dropped.
         self.peers: dict[str, Node] = {}
         self.unreached: set[str] = set()
-        # Whether its agent is like that of 0.6.0, which knows no long lease.
-        self.is_old = False
         self.conditions: list[core.NodeCondition] = []
         self.reboot: Callable[[wire.Reboot], None] = lambda order: None
         # Called when a pod changes.
@@ -269,10 +267,7 @@ class Node:
         said = wire.Register(
             name=self.name,
             instance=self._instance,
-            follows_loads=True,
-            prepares_claims=True,
             declared_features=DECLARED_FEATURES,
-            can_witness=not self.is_old,
             bookmark=self._shared.start_session(),
             labels={"zone": f"z{len(self.name) % 2}", NETWORK_LABEL: PODS},
             pods=[pod.report() for pod in self.pods.values()],

@@ -158,13 +158,6 @@ def repair(world: World) -> None:
         node.unreached.clear()
 
 
-async def change_version(world: World, name: str, *, is_old: bool) -> None:
-    node = world.nodes[name]
-    await node.stop_agent()
-    node.is_old = is_old
-    node.start_agent()
-
-
 async def no_network(world: World, seconds: float, way: str = "both") -> None:
     unplug(world, HOME, way)
     await world.sleep(seconds)
@@ -227,7 +220,7 @@ async def _random_fault(world: World, workloads: Workloads, rng) -> None:
     name = rng.choice([*world.nodes, *workloads.nodes_of("set") * 3])
     node = world.nodes[name]
     fault = rng.choice(
-        ("unplug", "unplug", "no masters", "no masters", "one path", "agent", "power", "leader", "version")
+        ("unplug", "unplug", "no masters", "no masters", "one path", "agent", "power", "leader")
     )
     world.trace.say(f"fault: {fault} at {name}")
     match fault:
@@ -246,17 +239,11 @@ async def _random_fault(world: World, workloads: Workloads, rng) -> None:
             await world.end_master(kill=True)
             await world.sleep(rng.uniform(0, 60))
             await world.start_master()
-        case "version" if node.is_old or (node.connected and name not in world.network.partitioned()):
-            await change_version(world, name, is_old=not node.is_old)
-            await world.sleep(15.0)
 
 
 async def turbulence(world: World, seconds: float = TURBULENT_SECONDS) -> None:
     """Random hiccups, and then overlapping faults that last for about `seconds`."""
     rng = world.chance("outages")
-    for name in world.nodes:
-        if rng.random() < 0.15:
-            await change_version(world, name, is_old=True)
     await world.sleep(2.0)
     workloads = Workloads(world)
     await workloads.begin()

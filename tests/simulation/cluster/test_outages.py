@@ -13,7 +13,6 @@ from tests.simulation.cluster.outages import (
     LOCAL,
     MOVABLE,
     Workloads,
-    change_version,
     repair,
     unplug,
     witnesses,
@@ -126,11 +125,8 @@ def test_the_spawner_enforces_the_lease_and_the_next_leader_relies_on_it():
     run(story, ("set",))
 
 
-@pytest.mark.parametrize(("nodes", "old"), [(2, ""), (3, HOME), (3, "n2")])
-def test_without_two_witnesses_a_pod_runs_on_until_its_machine_is_declared_dead(nodes, old):
+def test_without_two_witnesses_a_pod_runs_on_until_its_machine_is_declared_dead():
     async def story(world, workloads):
-        if old:
-            await change_version(world, old, is_old=True)
         await world.until(wants(lambda: not witnesses(world), "no witnesses"), 80.0, 1.0)
         await world.sleep(1.0)
         unplug(world)
@@ -140,7 +136,7 @@ def test_without_two_witnesses_a_pod_runs_on_until_its_machine_is_declared_dead(
         await declare_dead(world)
         await world.until(has_moved(workloads, *MOVABLE), 2.0)
 
-    run(story, MOVABLE, nodes)
+    run(story, MOVABLE, 2)
 
 
 def test_a_dead_witness_is_replaced():

@@ -7,21 +7,6 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 POD = core.Pod(metadata=meta.ObjectMeta(name="web", namespace="default", uid="u"))
 
 
-def test_an_older_agent_gives_rates_and_working_sets():
-    used = metrics.Usage(cpu_millis=5, memory_bytes=7)
-    measured = metrics.PodUsage(
-        uid="u", usage=used, containers=[metrics.ContainerUsage(name="c", usage=used)]
-    )
-    pages = KubeletPages("n", [POD], metrics.NodeStats(pods=[measured]), 0)
-    assert (
-        'container_memory_working_set_bytes{container="c",namespace="default",pod="web"} 7'
-        in pages.resource()
-    )
-    assert "cpu" not in pages.resource() + pages.cadvisor()
-    (container,) = pages.summary()["pods"][0]["containers"]
-    assert container["cpu"] == {"time": "1970-01-01T00:00:00Z", "usageNanoCores": 5_000_000}
-
-
 def test_times_are_in_seconds_and_unknown_pods_are_left_out():
     counters = [metrics.Counters(uid=uid, container="c", values={"cpu_ns": 1_500_000_000}) for uid in "uv"]
     lines = KubeletPages("n", [POD], metrics.NodeStats(counters=counters), 0).cadvisor().splitlines()

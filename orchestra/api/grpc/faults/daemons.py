@@ -7,7 +7,7 @@ from typing import Final
 
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.pod_streams import open_stream
-from orchestra.base.errors import ApiError, NotSupported, PreconditionFailed
+from orchestra.base.errors import ApiError, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.control.agents.hub import AgentHub
 from orchestra.pb import agent_v1_pb2 as agent
@@ -43,8 +43,6 @@ class Daemons:
         session = self._hub.session(node)
         if session is None:
             raise PreconditionFailed(f'the agent of node "{node}" is not connected, so it can take no fault')
-        if not session.injects_faults:
-            raise NotSupported(f'the agent of node "{node}" is too old for faults: upgrade it')
 
         def open_message(stream_id: str) -> agent.MasterMessage:
             request = agent.OpenStream(id=stream_id, fault=command.SerializeToString())

@@ -11,9 +11,7 @@ from orchestra.api.grpc.faults.holders import audit_request, hash_of
 from orchestra.api.grpc.members import Members
 from orchestra.base.errors import (
     AlreadyExists,
-    ApiError,
     DeadlineExceeded,
-    NotSupported,
     PreconditionFailed,
 )
 from orchestra.control.agents.hub import AgentHub
@@ -54,8 +52,6 @@ class Injection:
         self._hub = hub
         self._informers = hub.informers
         self._path = {master_party(info.name), master_party(via)}
-        # Why a master has not described itself, by its name.
-        self._errors: dict[str, ApiError] = {}
 
     async def run(self, request: InjectRequest) -> Fault:
         """Checks, stores and carries out a request. Raises: ApiError."""
@@ -182,8 +178,6 @@ class Injection:
             await self._daemons.await_agent(spec.node)
             daemons[target] = await self._daemons.tell_agent(spec.node, _DESCRIBE)
         elif target not in daemons:
-            if isinstance(self._errors.get(spec.master), NotSupported):
-                raise NotSupported(f'master "{spec.master}" is too old for faults: upgrade it')
             raise PreconditionFailed(f'master "{spec.master}" does not answer, so it can take no fault')
         elif spec.kind in (*NETWORK_KINDS, FaultSpec.POWER_OFF):
             for party in cluster.machine_of(target)[1:]:
@@ -221,8 +215,7 @@ class Injection:
             if isinstance(answer, pb.Daemon):
                 daemon = answer
             else:
-                self._errors[name] = answer
-                is_up = is_own or isinstance(answer, NotSupported)
+                is_up = is_own
         other_addresses = [*member.peer_addresses, member.etcd_address]
         return Master(name, member.api_address, other_addresses, not member.learner, is_up, daemon)
 

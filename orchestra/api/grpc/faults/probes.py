@@ -7,7 +7,7 @@ from secrets import token_hex
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.time_slicing import yield_if_due
-from orchestra.base.errors import BadRequest, NotFound, NotSupported, PreconditionFailed, Unavailable
+from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed, Unavailable
 from orchestra.objects.faults import probes
 from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD, SERVICE
 from orchestra.objects.selectors import selector_from
@@ -68,8 +68,6 @@ class ProbeCalls:
         report = None if session is None else await self._hub.usage_queries.ask_probe(session, query)
         if report is None:
             raise Unavailable(f'the agent of node "{node}" does not answer', not_done=session is None)
-        if not report.HasField("probe"):
-            raise NotSupported(f'the agent of node "{node}" is too old to run probes: upgrade it')
         return report.probe
 
     async def _check_policies(

@@ -14,7 +14,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.security.identity import checked_join
 from orchestra.api.requests.paging import page_of
-from orchestra.base.errors import AlreadyExists, PreconditionFailed, Unavailable
+from orchestra.base.errors import AlreadyExists, Unavailable
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
 from orchestra.pb import access_v1_pb2 as pb
@@ -101,11 +101,6 @@ class AccessService:
 
     async def Revoke(self, request: pb.RevokeRequest, context: Context) -> pb.Credentials:
         revocation = await self.RevokeAccess(request, context)
-        if revocation.older_masters:
-            raise PreconditionFailed(
-                f'these masters accept the tokens of "{request.user}" until they are upgraded: '
-                f"{', '.join(revocation.older_masters)}. Then revoke the user again"
-            )
         return pb.Credentials(items=revocation.credentials)
 
     async def RevokeAccess(self, request: pb.RevokeRequest, context: Context) -> pb.Revocation:

@@ -30,7 +30,7 @@ def source_of(peer: str) -> str:
 
 
 def _recorded_hosts(gate: Gate) -> list[str]:
-    """Returns the masters' names, and the hosts in their certificates. An older master records no hosts."""
+    """Returns the masters' names, and the hosts in their certificates."""
     masters = gate.keys.trust.masters
     return [*gate.keys.hosts, *masters, *(host for each in masters.values() for host in each.hosts)]
 

@@ -98,9 +98,6 @@ class Revoker:
         )
         result.credentials.extend(revoked)
         if any(each.type == Credential.PROVIDER_USER for each in revoked):
-            result.older_masters[:] = trusts.masters_without_user_revocation(
-                self._gate.keys.trust, self._cache.members()
-            )
             # The proxies verify cookies by themselves, and know no revocations.
             await self._replace_session_keys(result, with_master_key=False)
 

@@ -172,16 +172,13 @@ def choose_cidr(wanted: str, cluster: Sequence[IpNetwork], nodes: Sequence[core.
 
 def routes_problem(node: str, state: pb.GatewayState, proxy_nodes: Sequence[str]) -> str:
     """Returns why the clients of a working gateway reach no Ingresses and Gateway routes, or ""."""
-    if state.problem or (state.supports_routes and node in proxy_nodes):
+    if state.problem or node in proxy_nodes:
         return ""
-    if not state.supports_routes:
-        why = f"the agent of the gateway node {node} is too old for that: upgrade it"
-    else:
-        why = (
-            f"the gateway node {node} does not run the proxy: label it and every other node that should with "
-            f"{names.PROXY_LABEL}=true, or choose another with `orchestra vpn gateway --node`"
-        )
-    return f"clients reach no Ingresses and Gateway routes, because {why}"
+    return (
+        f"clients reach no Ingresses and Gateway routes, because the gateway node {node} does not run the "
+        f"proxy: label it and every other node that should with {names.PROXY_LABEL}=true, or choose another "
+        "with `orchestra vpn gateway --node`"
+    )
 
 
 def keys_problem(name: str, nodes: Sequence[core.Node]) -> str:

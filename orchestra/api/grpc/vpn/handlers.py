@@ -166,8 +166,6 @@ class VpnHandlers:
         session = hub.session(node)
         if session is None:
             return pb.GatewayState(problem="its agent is not connected")
-        if session.has_vpn_config is None:
-            return pb.GatewayState(problem="its agent is too old for the VPN")
         report = await hub.usage_queries.ask_vpn(session)
         if report is None:
             return pb.GatewayState(problem=_NO_ANSWER)

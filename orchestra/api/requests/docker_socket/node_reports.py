@@ -64,7 +64,7 @@ class NodeImages:
 
     async def _ask(self, node: str, ids: list[str]) -> None:
         session = self._hub.session(node)
-        if session is None or not session.has_images:
+        if session is None:
             return
         command = agent.ImageCommand(list=images.ListRequest(node=node, ids=ids))
 

@@ -17,8 +17,7 @@ def add_monitoring(
     api = UsageApi(usage, objects.clock)
     node_handlers = {"get": api.nodes, "list": api.nodes}
     pod_handlers = {"get": api.pods, "list": api.pods}
-    # `NodeProxy` gets `usage` to render the kubelet's endpoints, such as /stats/summary, for older agents.
-    proxy_handlers = {ANY_VERB: with_admission(objects, NodeProxy(objects, usage, pod_streams).answer)}
+    proxy_handlers = {ANY_VERB: with_admission(objects, NodeProxy(objects, pod_streams).answer)}
     for version in ("metrics.k8s.io/v1", "metrics.k8s.io/v1beta1"):
         routes.add(
             RestRoute(

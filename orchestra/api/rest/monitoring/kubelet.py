@@ -2,49 +2,25 @@
 
 Masters never connect to nodes, which may be behind NAT. So the request reaches the node's agent through the
 agent's own connection, and the agent renders the page as it does on its port 10250.
-
-An agent of version 0.5.0 or earlier sends only measurements, from which this module renders the page.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Final
 
-from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.requests.objects import parse_selectors
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.api.requests.usage import MetricsService
-from orchestra.api.rest import formats
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.proxy import ProxyHandlers
 from orchestra.api.rest.pods.reverse_proxy import escape_target
 from orchestra.base.addresses import KUBELET_PORT
 from orchestra.base.errors import BadRequest, NotSupported, Unavailable
-from orchestra.objects.kinds import NODE, POD
+from orchestra.objects.kinds import NODE
 from orchestra.objects.network.proxy_targets import parse_target
-from orchestra.pb import core, meta
-from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.store.objects import ObjectStore
 
-# The pages of an older agent, and what it is asked for:
-# - HEALTH: no data. An answer shows that the agent is connected. The page "pods" is read from the store.
-# - EXPOSITION: the agent's own metrics, as Prometheus text in the answer's field `exposition`.
-# - TOTALS: only the CPU time and memory in use.
-# - COUNTERS: all usage measurements, including disk usage, which is slow to measure.
-# - SUMMARY: the same as COUNTERS, and the current rate of CPU usage.
-_DETAIL_BY_PAGE: Final = {
-    "healthz": metrics.HEALTH,
-    "metrics": metrics.EXPOSITION,
-    "metrics/cadvisor": metrics.COUNTERS,
-    "metrics/resource": metrics.TOTALS,
-    "pods": metrics.HEALTH,
-    "runningpods": metrics.TOTALS,
-    "stats/summary": metrics.SUMMARY,
-}
-_PROMETHEUS_HEADERS: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),)
 # Nodes and pods control the content of the pages. A browser must not run scripts in one, because they would
 # have the same origin as Orchestra's web dashboard.
 _NO_SCRIPTS: Final = (("x-content-type-options", "nosniff"), ("content-security-policy", "sandbox"))
@@ -53,14 +29,10 @@ _MOVED: Final = 301
 
 
 class NodeProxy:
-    """The handler of `nodes/proxy`.
+    """The handler of `nodes/proxy`. `pod_streams` opens streams to the agents, for pages and ports."""
 
-    `pod_streams` opens streams to the agents, for pages and ports. `usage` gets older agents' measurements.
-    """
-
-    def __init__(self, objects: ObjectStore, usage: MetricsService, pod_streams: PodStreams) -> None:
+    def __init__(self, objects: ObjectStore, pod_streams: PodStreams) -> None:
         self._objects = objects
-        self._usage = usage
         self._pod_streams = pod_streams
         self._proxy = ProxyHandlers(objects, pod_streams)
 
@@ -85,39 +57,8 @@ class NodeProxy:
         if call.target.verb != "get":
             raise NotSupported("the pages of a node can only be read")
         async with aclosing(self._pod_streams.open(_page_request(call), _no_input())) as messages:
-            try:
-                head = streams.StreamOutput.FromString(await anext(messages, b"")).head
-            except BadRequest:
-                # The agent, or the leading master, is too old for the request.
-                page = call.target.path_suffix.strip("/")
-                if page not in _DETAIL_BY_PAGE:
-                    raise
-                return await self._render_for_older_agent(call, target.name, page)
+            head = streams.StreamOutput.FromString(await anext(messages, b"")).head
             return await _relay(call, head, messages)
-
-    async def _render_for_older_agent(self, call: RestCall, node: str, page: str) -> HttpResponse | None:
-        stats = await self._usage.Stats(
-            metrics.StatsRequest(name=call.target.name, detail=_DETAIL_BY_PAGE[page])
-        )
-        if page == "healthz":
-            return HttpResponse(200, (("content-type", "text/plain; charset=utf-8"),), b"ok")
-        if stats.exposition:
-            return HttpResponse(200, _PROMETHEUS_HEADERS, stats.exposition.encode())
-        _label_selector, on_node = parse_selectors(POD, labels="", fields=f"spec.nodeName={node}")
-        encoded = (await self._objects.list_encoded(POD, "", fields=on_node)).items
-        if page == "pods":
-            return await _send_pods(call, encoded)
-        await import_in_thread("orchestra.kubelet.usage_pages")
-        from orchestra.kubelet.usage_pages import KubeletPages
-
-        pages = KubeletPages(node, map(core.Pod.FromString, encoded), stats, self._objects.clock.wall_ns())
-        if page == "runningpods":
-            return await _send_pods(call, [pod.SerializeToString() for pod in pages.running_pods()])
-        if page == "stats/summary":
-            json_format = formats.ResponseFormat()
-            return call.document_response(pages.summary(), json_format)
-        text = pages.cadvisor() if page == "metrics/cadvisor" else pages.resource()
-        return HttpResponse(200, _PROMETHEUS_HEADERS, text.encode())
 
 
 def _page_request(call: RestCall) -> streams.StreamRequest:
@@ -163,12 +104,3 @@ async def _no_input() -> AsyncIterator[bytes]:
     """
     yield b""
     await asyncio.Event().wait()
-
-
-async def _send_pods(call: RestCall, encoded: Sequence[bytes]) -> HttpResponse | None:
-    response_format = call.negotiate_format()
-    type_ = formats.BodyType("v1", "Pod", core.Pod)
-    return await call.send_body(
-        response_format.media_type,
-        formats.encode_list(response_format, type_, meta.ListMeta(), lambda: encoded),
-    )

@@ -23,9 +23,6 @@ from orchestra.pb.rest_v1_pb2 import ContainerMetrics, NodeMetrics, PodMetrics
 
 # An object, with the usage that its row of a Table shows.
 Row = tuple[NodeMetrics | PodMetrics, metrics.Usage]
-# The window is the period over which CPU usage is averaged. Agents before Orchestra 0.5.0 do not report it,
-# so the field is 0. This lower bound of their real window is used instead.
-_WINDOW_MS_MIN = 1000
 
 
 class UsageApi:
@@ -77,7 +74,7 @@ class UsageApi:
                 name=measured.name, namespace=namespace, labels=measured.labels, creationTimestamp=now
             ),
             "timestamp": now,
-            "window": meta.Duration(duration=(measured.window_ms or _WINDOW_MS_MIN) * NS_PER_MS),
+            "window": meta.Duration(duration=measured.window_ms * NS_PER_MS),
         }
 
 

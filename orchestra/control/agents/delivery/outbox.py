@@ -4,8 +4,7 @@ Updates are sent in *batches* of one or more `Orders` messages, each with a sequ
 acknowledges. The first batch of a session is the *initial snapshot* of all that the node needs.
 
 Shared objects, such as Services, are not queued here, but kept once in the `SharedTable`. The outbox keeps
-only the agent's position in that table, and fetches the later chunks. Agents of Orchestra 0.4.0 and older
-support neither Packs nor bookmarks.
+only the agent's position in that table, and fetches the later chunks.
 
 The protobuf wire format is written by hand, so that an update is encoded only once for all its recipients.
 """
@@ -85,13 +84,12 @@ class Outbox:
     An update is queued under a key that identifies its object (see `object_key`), and replaces an unsent
     update with the same key. Besides the updates, the outbox holds at most MESSAGES_MAX other messages.
 
-    `bookmark` comes from the agent's Register message. It is b"" if the agent has nothing to resume from, and
-    None if the agent is too old for bookmarks and Packs.
+    `bookmark` comes from the agent's Register message. It is b"" if the agent has nothing to resume from.
 
     Create the outbox in the task that serves the agent's call: it ends that call if the agent stops reading.
     """
 
-    def __init__(self, node: str, rounds: Rounds, bookmark: bytes | None = None) -> None:
+    def __init__(self, node: str, rounds: Rounds, bookmark: bytes = b"") -> None:
         self.node = node
         self._rounds = rounds
         self._bookmark = bookmark
@@ -141,7 +139,7 @@ class Outbox:
         If `may_resume` is false, the agent's bookmark is ignored, and it is sent all shared objects.
         """
         self._updates = {**snapshot, **self._updates}
-        if self._bookmark and not may_resume:
+        if not may_resume:
             self._bookmark = b""
         self.has_begun = True
         if not self._closed:
@@ -256,7 +254,6 @@ class Outbox:
         previous_position = self._position
         chunks, is_resumed = self._take_chunks()
         position = self._rounds.table.position
-        supports_packs = self._bookmark is not None
         previews = self._take_previews()
         waiters = [waiter for number, waiter in self._waiters if number <= position.number]
         if self._closed or not (chunks or previews or waiters or self._updates or self._priority_updates):
@@ -267,38 +264,30 @@ class Outbox:
         self._updates = {}
         self._is_ack_requested = False
         # The encoded fields of Orders for all messages of the batch, for its last, and for all but its last.
-        common_fields = b""
+        common_fields = _RESUMED if is_resumed else b""
         last_fields = _SYNCED if previous_position is None else b""
         earlier_fields = b""
-        if supports_packs:
-            if is_resumed:
-                common_fields += _RESUMED
-            # Before an agent stops a deleted pod, it waits until no node sends traffic to it, up to a
-            # timeout. It extends that timeout by `delay_ms`, the longest that rounds may delay a change.
-            if delay_ms := self._rounds.delay_ms():
-                common_fields += _DRAIN_DELAY + varint(delay_ms)
-            if chunks or previews:
-                # After previews the agent's objects differ from those at its position, and the bookmark must
-                # say so.
-                bookmark = self._rounds.table.bookmark(has_previews=bool(self._previews_sent))
-                last_fields += _BOOKMARK + varint(len(bookmark)) + bookmark
-                # An agent that has applied only a part of the batch has no valid bookmark.
-                earlier_fields = _BOOKMARK + varint(0)
+        # Before an agent stops a deleted pod, it waits until no node sends traffic to it, up to a timeout. It
+        # extends that timeout by `delay_ms`, the longest that rounds may delay a change.
+        if delay_ms := self._rounds.delay_ms():
+            common_fields += _DRAIN_DELAY + varint(delay_ms)
+        if chunks or previews:
+            # After previews the agent's objects differ from those at its position, and the bookmark must say
+            # so.
+            bookmark = self._rounds.table.bookmark(has_previews=bool(self._previews_sent))
+            last_fields += _BOOKMARK + varint(len(bookmark)) + bookmark
+            # An agent that has applied only a part of the batch has no valid bookmark.
+            earlier_fields = _BOOKMARK + varint(0)
         # The batch's content is fixed by now, so changes during the following awaits go into the next batch.
         for chunk in chunks:
-            entries += await chunk.packed() if supports_packs else chunk.plain
-        limit_bytes = PACKED_ORDERS_BYTES if supports_packs and chunks else ORDERS_BYTES
+            entries += await chunk.packed()
+        limit_bytes = PACKED_ORDERS_BYTES if chunks else ORDERS_BYTES
         groups = _split_by_size(entries + node_updates, limit_bytes)
         # An agent does not acknowledge a batch that repeats the previous sequence number. Acknowledgements
-        # are expensive for the leader, so it asks for them only from an old agent, for the initial snapshot,
-        # for a new drain version, and if a caller of applied() waits.
+        # are expensive for the leader, so it asks for them only for the initial snapshot, for a new drain
+        # version, and if a caller of applied() waits.
         sequences: Iterable[int] = repeat(self._sequence)
-        if (
-            not supports_packs
-            or previous_position is None
-            or previous_position.drain_version != position.drain_version
-            or waiters
-        ):
+        if previous_position is None or previous_position.drain_version != position.drain_version or waiters:
             sequences = count(self._sequence + 1)
             self._sequence += len(groups)
             self._expect_acknowledgement(position.drain_version, waiters)
@@ -323,7 +312,7 @@ class Outbox:
         self._position = table.position
         self._previews_sent.clear()
         if previous_position is None:
-            return table.initial_chunks(self._bookmark or b"")
+            return table.initial_chunks(self._bookmark)
         if (chunks := table.chunks_after(previous_position)) is None:
             self.close(Unavailable("the agent has missed too many changes: session ended, dial again"))
         return chunks or [], False

@@ -3,9 +3,9 @@
 A chunk is encoded once, and all agents are sent the same bytes. Here, an update is an encoded `Orders` with a
 single `Order`.
 
-An agent of Orchestra 0.4.0 or older gets the plain updates. A newer agent gets `Pack` messages, compressed
-with zlib. In a Pack, objects have only the fields that agents read, and a changed EndpointSlice is a binary
-patch of its previous state. A Pack's `checksum` covers the EndpointSlices that result from its patches.
+Agents get `Pack` messages, compressed with zlib. In a Pack, objects have only the fields that agents read,
+and a changed EndpointSlice is a binary patch of its previous state. A Pack's `checksum` covers the
+EndpointSlices that result from its patches.
 """
 
 import zlib
@@ -80,8 +80,6 @@ class Chunk:
         self, position: TablePosition, changes: Sequence[tuple[SharedEntry | None, SharedEntry]]
     ) -> None:
         self.position = position
-        # The uncompressed updates, for agents that do not support Packs.
-        self.plain = [new.update for _, new in changes]
         self._packs: list[bytes] = []
         self._packing = self._pack(changes)
         self._is_packed = False

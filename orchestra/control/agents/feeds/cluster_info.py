@@ -79,7 +79,6 @@ class WelcomeSender:
 
         This spreads the connections of a large cluster over all masters.
         """
-        # The agent sets this field if it has not chosen a master yet, and understands such a refusal.
         if not register.may_choose_master:
             return None
         pace = self.pace()
@@ -95,12 +94,11 @@ class WelcomeSender:
         If the agent's receipt is accepted, `takes_receipt` tells it that it need not report its pods'
         statuses again.
         """
-        message = self._welcome(session, tuple(self._masters()), self._pace_for(session))
+        message = self._welcome(session, tuple(self._masters()), self.pace())
         welcome = message.welcome
         welcome.master = self._master
         welcome.lease_ms = self._lease_ms
-        # `attends` announces that this master implements the RPC named Attend. If an agent crashes, another
-        # process on its node calls that RPC to report that the pods still run.
+        # An agent of 0.7.0 needs this to let its spawner call Attend.
         welcome.attends = True
         welcome.takes_receipt = is_receipt_accepted
         return message
@@ -111,7 +109,7 @@ class WelcomeSender:
         Without it, an agent that joined a cluster with one master would never learn of further masters.
         """
         masters = tuple(self._masters())
-        pace = self._pace_for(session)
+        pace = self.pace()
         # The session has the `masters` and the `pace` of its last Welcome.
         has_new_timeout = self._site_ping_timeout_ms() != session.site_ping_timeout_ms
         has_new_role = self._is_witness(session.node) != session.is_witness
@@ -120,11 +118,6 @@ class WelcomeSender:
         elif session.site_ping_timeout_ms:
             # The neighbor that has reported this node as silent may have disconnected since.
             self.set_keepalive(session)
-
-    def _pace_for(self, session: AgentSession) -> Pace:
-        pace = self.pace()
-        # An older agent does not support the longer intervals.
-        return pace if session.follows_pace else SMALL_CLUSTER_PACE
 
     def _site_ping_timeout_ms(self) -> int:
         return site_ping_timeout_ms(self._lease_ms) if self._sites.are_several else 0

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
-from orchestra.base.errors import ApiError, BadRequest
+from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.control.agents.nodes.registration import update_volumes_in_use
@@ -62,8 +62,6 @@ class CsiFeed:
 
     def session_opened(self, session: AgentSession) -> None:
         """Queues the CSIDrivers and the node's VolumeAttachments for an agent's initial snapshot."""
-        if session.volumes_in_use is None:
-            return
         for driver in self._drivers.list():
             _send(session, driver, removed=False)
         for attachment in self._attachments.by_index(BY_NODE, session.node):
@@ -71,9 +69,7 @@ class CsiFeed:
         self._correct_node(session, self._nodes.get("", session.node))
 
     def record_report(self, session: AgentSession, report: agent.VolumesInUse) -> None:
-        """Queues an agent's list of volumes in use for writing. Raises: BadRequest."""
-        if session.volumes_in_use is None:
-            raise BadRequest("an agent that reports volumes in use must set Register.volumes_in_use")
+        """Queues an agent's list of volumes in use for writing."""
         session.volumes_in_use = report
         self._wake_writer(session)
 
@@ -97,8 +93,7 @@ class CsiFeed:
 
     def _correct_node(self, session: AgentSession, node: core.Node | None) -> None:
         """Restores the agent's list if another client, or a late write of an old session, has replaced it."""
-        report = session.volumes_in_use
-        if node is not None and report is not None and set(node.status.volumesInUse) != set(report.names):
+        if node is not None and set(node.status.volumesInUse) != set(session.volumes_in_use.names):
             self._wake_writer(session)
 
     def _wake_writer(self, session: AgentSession) -> None:
@@ -118,7 +113,6 @@ class CsiFeed:
             await changed.wait()
             changed.clear()
             report = session.volumes_in_use
-            assert report is not None
             change = partial(update_volumes_in_use, report=report)
             try:
                 node = await self._objects.mutate(NODE, "", session.node, change, subresource="status")
@@ -139,7 +133,6 @@ class CsiFeed:
 
 
 def _send(session: AgentSession, obj: storage.CSIDriver | storage.VolumeAttachment, *, removed: bool) -> None:
-    if session.volumes_in_use is not None:
-        # Agents identify these objects by name, not by uid.
-        key = kind_of(obj).number, obj.metadata.name
-        session.outbox.push(key, encode_update(obj, removed=removed))
+    # Agents identify these objects by name, not by uid.
+    key = kind_of(obj).number, obj.metadata.name
+    session.outbox.push(key, encode_update(obj, removed=removed))

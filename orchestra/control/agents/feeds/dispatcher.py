@@ -116,7 +116,7 @@ class ObjectFeed:
     def start_leading(self, recorder: Recorder) -> None:
         """Starts to drain the pods that were already terminating when this master became the leader."""
         self._guard.start_leading(recorder)
-        # The previous leader may have had other verdicts on these slices, or none if it is an older version.
+        # The previous leader may have had other verdicts on these slices.
         self._rounds.resend((ENDPOINT_SLICE.number, *key) for key in self._guard.derived)
         self._drain_notifier.start_leading()
         terminating = self._terminating_before_leading or {}

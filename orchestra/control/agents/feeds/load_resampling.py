@@ -15,7 +15,6 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Final
 
-from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.pb import agent_v1_pb2 as agent
@@ -117,11 +116,7 @@ class LoadResampler:
         """Queries the pods, which are given as uids by node, and stores the answers that arrive in time."""
         id_ = next(self._ids)
         resample = _Resample(set())
-        asked: dict[str, AgentSession] = {}
-        for node in pods:
-            session = self._sessions.get(node)
-            if session is not None and session.follows_loads:
-                asked[node] = session
+        asked = {node: session for node in pods if (session := self._sessions.get(node)) is not None}
         for node, session in asked.items():
             window_ms = request.window_ms - (0 if node in request.risen else SAMPLE_AGE_MAX_MS)
             query = agent.LoadQuery(id=id_, uids=pods[node], window_ms=window_ms)

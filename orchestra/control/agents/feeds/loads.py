@@ -9,7 +9,6 @@ import asyncio
 from typing import Final
 
 from orchestra.control.agents.feeds.load_resampling import LoadResampler
-from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.pod_loads import PodLoads
@@ -21,19 +20,15 @@ GATHER_SECONDS: Final = 0.1
 POLL_SECONDS: Final = 15
 # The pause between the queries to two nodes. It is short, so that all pods are measured at about one time.
 PAUSE_BETWEEN_NODES_SECONDS: Final = 0.001
-# Agents of the old release 0.4.0 accept no list of followed pods, so `_poll` asks them for all pods' usage.
-# Their first answer is only a baseline, so the second query follows after this time instead of POLL_SECONDS.
-FIRST_POLL_SECONDS: Final = 5
 
 
 class LoadFeed:
     """Connects PodLoads with the agents' sessions. It runs at most one task for each session."""
 
-    def __init__(self, loads: PodLoads, sessions: SessionTable, queries: UsageQueries) -> None:
+    def __init__(self, loads: PodLoads, sessions: SessionTable) -> None:
         self._loads = loads
         self._sessions = sessions
-        self._queries = queries
-        # By node: the task that is about to send its list of followed pods, or that polls its 0.4.0 agent.
+        # By node: the task that is about to send its list of followed pods.
         self._tasks: dict[str, asyncio.Task[None]] = {}
         # By node: the sessions whose last list of followed pods was not empty.
         self._following: dict[str, AgentSession] = {}
@@ -61,15 +56,15 @@ class LoadFeed:
             task.cancel()
 
     def record_report(self, node: str, report: agent.LoadReport) -> None:
-        """Handles a LoadReport. Agents of 0.4.0 send none, so `_poll` builds their reports."""
         self._resampler.record_report(node, report)
 
     def _changed(self, node: str) -> None:
         session = self._sessions.get(node)
         task = self._tasks.get(node)
         if session is not None and (task is None or task.done()):
-            work = self._send(session) if session.follows_loads else self._poll(session)
-            self._tasks[node] = asyncio.get_running_loop().create_task(work, name=f"loads/{node}")
+            self._tasks[node] = asyncio.get_running_loop().create_task(
+                self._send(session), name=f"loads/{node}"
+            )
 
     async def _send(self, session: AgentSession) -> None:
         await asyncio.sleep(GATHER_SECONDS)
@@ -94,28 +89,3 @@ class LoadFeed:
             for number, session in enumerate(list(self._following.values())):
                 await asyncio.sleep(began + number * PAUSE_BETWEEN_NODES_SECONDS - loop.time())
                 session.outbox.send(query)
-
-    async def _poll(self, session: AgentSession) -> None:
-        """Polls an agent of 0.4.0 for its usage, for as long as it has followed pods.
-
-        Such an agent answers with the mean usage since the previous query. That is valid only for a pod that
-        had the same containers in the previous answer.
-        """
-        # The names of the containers in the last answer, by pod uid.
-        containers: dict[str, list[str]] = {}
-        pause_s = 0
-        while self._loads.followed_on(session.node):
-            answer = await self._queries.ask(session)
-            if answer is not None:
-                pods = {pod.uid: pod for pod in answer.pods}
-                previous_containers = containers
-                containers = {uid: [each.name for each in pod.containers] for uid, pod in pods.items()}
-                report = agent.LoadReport()
-                for uid in sorted(self._loads.followed_on(session.node)):
-                    # An entry without containers means that the pod has no valid measurement.
-                    usage = report.pods.add(uid=uid, window_ms=pause_s * 1000)
-                    if uid in containers and containers[uid] == previous_containers.get(uid):
-                        usage.containers.extend(pods[uid].containers)
-                self._loads.record_report(session.node, report)
-            pause_s = POLL_SECONDS if pause_s else FIRST_POLL_SECONDS
-            await asyncio.sleep(pause_s)

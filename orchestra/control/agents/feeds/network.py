@@ -6,7 +6,6 @@ An agent needs them to route traffic to the pods of other nodes.
 from collections.abc import Callable, Hashable
 from typing import Final
 
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
 from orchestra.control.agents.mesh.placement import site_of
@@ -56,9 +55,7 @@ def answers_probes(node: core.Node) -> bool:
     """
     conditions = {each.type: each for each in node.status.conditions}
     is_ready = "Ready" in conditions and conditions["Ready"].status == "True"
-    # Agents of Orchestra 0.3 and 0.4 do not answer probes.
-    is_old = orchestra_version_of(node.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4."))
-    return is_ready and not is_old and gives_pods_addresses(node)
+    return is_ready and gives_pods_addresses(node)
 
 
 def _address_of(node: core.Node) -> str:

@@ -24,7 +24,7 @@ _KEY: Final = "node-resources"
 
 
 class ResourceFeed:
-    """Sends NodeResources to each agent that supports it, and records disk measurements in `capacity`."""
+    """Sends NodeResources to each agent, and records disk measurements in `capacity`."""
 
     def __init__(self, informers: Informers, sessions: SessionTable, capacity: CapacityTracker) -> None:
         self._sessions = sessions
@@ -48,21 +48,18 @@ class ResourceFeed:
 
     def session_opened(self, session: AgentSession, register: agent.Register) -> None:
         """Records the free space of a newly connected agent's data directory, and queues NodeResources."""
-        if session.follows_resources:
+        if session.has_disk:
             self.capacity.record_free_bytes(session.node, register.disk_free_bytes)
             # For the tracker, a node without recorded sizes (None) has unlimited space in every folder, and
             # one with {} has no space. So record {} until the agent's first report, unless there are
             # measurements from an earlier session.
             known_sizes = self.capacity.folder_sizes(session.node)
             self.capacity.record_folder_sizes(session.node, known_sizes or {})
-            self._send(session)
+        self._send(session)
 
     def record_heartbeat(self, session: AgentSession, heartbeat: agent.Heartbeat) -> None:
-        """Records the free space of a node's data directory.
-
-        From an agent that does not support NodeResources, 0 counts as no measurement, not as a full disk.
-        """
-        if heartbeat.disk_free_bytes or session.follows_resources:
+        """Records the free space of a node's data directory."""
+        if session.has_disk:
             self.capacity.record_free_bytes(session.node, heartbeat.disk_free_bytes)
 
     def record_report(self, node: str, report: agent.DiskReport) -> None:
@@ -84,7 +81,7 @@ class ResourceFeed:
         return agent.Orders(orders=[order]).SerializeToString()
 
     def _send(self, session: AgentSession | None) -> None:
-        if session is not None and session.follows_resources:
+        if session is not None:
             # The update goes ahead of the queued pods, because the agent has to know of a resource before it
             # gets a pod that asks for it.
             session.outbox.push_ahead(_KEY, self._encode_update(session.node))

@@ -80,7 +80,7 @@ class VpnFeed:
 
     def update_agent(self, session: AgentSession) -> None:
         """Queues the configuration of the session's node, or else a removal if its agent has one."""
-        if self._current is None or session.has_vpn_config is None:
+        if self._current is None:
             return
         config = self._current.get(session.node, b"")
         if config or session.has_vpn_config:

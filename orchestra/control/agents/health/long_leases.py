@@ -139,7 +139,7 @@ class LongLeaseGrants:
     def _is_due(self, change: _Change, heartbeat: agent.Heartbeat) -> bool:
         if change.target is not None:
             return heartbeat.long_lease.offer_id == change.offer_id
-        # An agent that sends no report enforces no terms, for example after a rollback to 0.6.0.
+        # An agent that sends no report enforces no terms.
         is_enforced = heartbeat.HasField("long_lease")
         return not is_enforced or self.objects.clock.monotonic_ns() >= change.began_ns + _PATIENCE_NS
 
@@ -149,7 +149,7 @@ class LongLeaseGrants:
         for name in dict.fromkeys(report.candidates[:WITNESS_CANDIDATES_MAX]):
             session = self.sessions.get(name)
             found = self.nodes.get("", name)
-            if name != node and found is not None and session is not None and session.can_witness:
+            if name != node and found is not None and session is not None:
                 is_remote = neighbors is not None and name not in neighbors
                 candidates.append(Candidate(name, is_remote, CONTROL_PLANE_LABEL in found.metadata.labels))
         return candidates

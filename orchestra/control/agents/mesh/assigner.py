@@ -26,7 +26,6 @@ from orchestra.objects.exposure.nodes import GUEST_NAT, OPEN_NAT
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import KUBERNETES
-from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.store.informer import Informers, latest
@@ -43,10 +42,6 @@ PUBLIC_ADDRESS_SECONDS: Final = 60
 # The pauses between the tries to reach an agent through its NAT.
 _FIRST_NAT_PAUSES_SECONDS: Final = (2, 60)
 _NAT_PAUSE_SECONDS: Final = 600
-_TOO_OLD: Final = (
-    "this cluster encrypts the traffic between its nodes, which an agent before version 0.6.0 cannot do: "
-    "upgrade the agent"
-)
 _NO_NETWORK: Final = (
     "the agent has a loopback address, as behind a tunnel, so nothing shows where its machine is: give it "
     "that machine's own IP address as --address"
@@ -77,8 +72,6 @@ class SiteAssigner(Topology):
         self._is_stopped = False
         # By node: the monotonic time at which its public address was last replaced.
         self._public_changed_ns: dict[str, int] = {}
-        # By node: the sessions of the agents that cannot encrypt.
-        self._old_agents: dict[str, AgentSession] = {}
         self._unsubscribe: list[Callable[[], None]] = []
 
     def start(self) -> None:
@@ -141,16 +134,9 @@ class SiteAssigner(Topology):
     def _changed(self) -> None:
         if self._is_loaded and not self._is_stopped and (self.mesh is not None or self.nodes_need_mesh()):
             self.started_mesh().wake()
-            if self.nodes_need_mesh():
-                # This runs before the next round of updates, so such an agent gets no route to another site.
-                while self._old_agents:
-                    _, session = self._old_agents.popitem()
-                    session.outbox.close(Unavailable(_TOO_OLD))
 
     def session_closed(self, session: AgentSession) -> None:
-        """Forgets a session, and releases the site that `place` has reserved if the Node was not written."""
-        if self._old_agents.get(session.node) is session:
-            del self._old_agents[session.node]
+        """Releases the site that `place` has reserved, if the Node was not written."""
         if not session.synced:
             self._reindex(session.node)
 
@@ -162,15 +148,11 @@ class SiteAssigner(Topology):
         """
         await self.load()
         name = session.node
+        # Only a simulated node, which has no traffic, lacks an uplink.
         has_uplink = register.HasField("uplink")
-        # A simulated node has no traffic.
-        is_real = register.labels.get(RUNTIME_LABEL, "simulated") != "simulated"
-        is_old = is_real and not has_uplink
-        if is_old:
-            self._old_agents[name] = session
-        if not has_uplink and self.encryption == sites.OFF:
-            return no_site
-        if not has_uplink and not is_real:
+        if not has_uplink:
+            if self.encryption == sites.OFF:
+                return no_site
             # Wherever its process runs, it must not become a site. So it counts as on the master's machine.
             session.arrival = session.arrival._replace(source="127.0.0.1")
         session.is_on_leader = bool(self.boot_id) and register.node_info.bootID == self.boot_id
@@ -186,14 +168,12 @@ class SiteAssigner(Topology):
         node = self.nodes.get("", name)
         site = label or _site_after(node, location)
         other_sites = len(self.index.sizes) - (site in self.index.sizes)
-        if self.encryption == sites.ALL or (self.encryption == sites.SITES and other_sites):
-            if is_old:
-                return _TOO_OLD
-            if node is None and len(self.index.machines) >= sites.MESH_MEMBERS_MAX:
-                return (
-                    f'a node at the site "{site}" needs the mesh, which is limited to '
-                    f"{sites.MESH_MEMBERS_MAX} nodes: remove nodes, or use one site for all nodes"
-                )
+        needs_mesh = self.encryption == sites.ALL or (self.encryption == sites.SITES and other_sites)
+        if needs_mesh and node is None and len(self.index.machines) >= sites.MESH_MEMBERS_MAX:
+            return (
+                f'a node at the site "{site}" needs the mesh, which is limited to '
+                f"{sites.MESH_MEMBERS_MAX} nodes: remove nodes, or use one site for all nodes"
+            )
         self.index.put(name, site, location)
         if has_uplink:
             session.uplink = agent.Uplink()
@@ -258,9 +238,6 @@ class SiteAssigner(Topology):
             before = mesh.location_of(name)
         if before.site and not placement.has_moved(before, seen):
             return self._limit_public_changes(session, before, placement.updated(before, seen))
-        if not arrival.source and not before.site and self.encryption == sites.OFF:
-            # An older master has relayed the session. Its cluster has no NAT, or it would not have worked.
-            seen = seen._replace(masters=placement.PRIVATE_MASTERS)
         gateway_site = "" if mesh is None else mesh.site_at(arrival.source, other_than=name)
         chosen = self.choose(name, seen, arrival, gateway_site, before.site)
         is_guest = node is None and uplink.is_in_cloud and self.index.is_home(chosen.site)

@@ -59,7 +59,7 @@ def outsider_findings(nodes: Sequence[core.Node], member_count: int) -> list[pb.
     if not names:
         return []
     is_full = member_count >= sites.MESH_MEMBERS_MAX
-    advice = "a node joins when its agent (0.6.0 or later) connects; delete the Node of a revoked machine"
+    advice = "a node joins when its agent connects; delete the Node of a revoked machine"
     if is_full:
         advice = f"the mesh is limited to {sites.MESH_MEMBERS_MAX} members: remove nodes, or use one site"
     message = f"not in the mesh, and so cut off from encrypted traffic: {some(names)}"

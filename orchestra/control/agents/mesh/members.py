@@ -104,7 +104,7 @@ def endpoints_of(location: Location) -> list[str]:
     found = [location.endpoint, valid_endpoint(own)]
     host, _, port = location.endpoint.rpartition(":")
     if sites.is_dns_name(host) and location.public:
-        # For a peer that cannot resolve the name, and for agents of 0.6.0, which skip names.
+        # For a peer that cannot resolve the name.
         found.append(host_port(location.public, int(port)))
     found.append(valid_endpoint(location.public))
     return list(dict.fromkeys(filter(None, found)))

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from itertools import combinations
 
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.agents.mesh.findings import some
 from orchestra.control.agents.mesh.placement import Location, is_same_lan, location_of, site_of
 from orchestra.objects.network import sites
@@ -19,8 +18,6 @@ def refusal(wanted: str, nodes: Sequence[core.Node], stored: pb.StoredMesh, *, i
     if wanted == sites.OFF:
         why = "" if is_forced else _why_mesh_is_needed(stored)
         return f"without the mesh, {why}. {_FORCE}" if why else ""
-    if why := _old_agents(nodes):
-        return why
     if is_forced or (wanted == sites.SITES and len(set(filter(None, map(site_of, nodes)))) <= 1):
         return ""
     why = why_no_mesh(nodes) or _cannot_run_wireguard(nodes)
@@ -31,23 +28,12 @@ def why_no_mesh(nodes: Sequence[core.Node]) -> str:
     """Returns why these nodes cannot form a mesh, or ""."""
     if len(nodes) > sites.MESH_MEMBERS_MAX:
         return f"the mesh is limited to {sites.MESH_MEMBERS_MAX} nodes, and the cluster has {len(nodes)}"
-    return _old_agents(nodes)
+    return ""
 
 
 def real_nodes(nodes: Sequence[core.Node]) -> list[core.Node]:
     """Leaves out the simulated nodes, which have no traffic."""
     return [each for each in nodes if each.metadata.labels.get(RUNTIME_LABEL, "simulated") != "simulated"]
-
-
-def _old_agents(nodes: Sequence[core.Node]) -> str:
-    old = [
-        each.metadata.name
-        for each in real_nodes(nodes)
-        if orchestra_version_of(each.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.", "0.5."))
-    ]
-    if old:
-        return f"agents before version 0.6.0 cannot encrypt: first upgrade {some(old)}, or delete the Node"
-    return ""
 
 
 def _cannot_run_wireguard(nodes: Sequence[core.Node]) -> str:

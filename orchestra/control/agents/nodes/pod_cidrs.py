@@ -21,7 +21,6 @@ from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.node_ranges import TakenRanges, doubled_range, node_prefix
 from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, comma_separated, ranges_of, split
-from orchestra.objects.pods.isolation import RUNTIME_LABEL
 from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
 from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
 from orchestra.pb import agent_v1_pb2 as agent
@@ -50,15 +49,6 @@ def _networks(texts: Iterable[str]) -> list[Network]:
     return [ip_network(text, strict=False) for text in texts if "%" not in text and not cidr_problem(text)]
 
 
-def _has_old_agent(node: core.Node) -> bool:
-    """Whether a node is not simulated and has an agent of release 0.3.0, which predates the pod network.
-
-    Such an agent does not set NETWORK_LABEL.
-    """
-    labels = node.metadata.labels
-    return NETWORK_LABEL not in labels and labels.get(RUNTIME_LABEL, "simulated") != "simulated"
-
-
 class PodCidrAllocator:
     """Assigns ranges to the nodes that use the pod network, and widens a cluster range that is full."""
 
@@ -72,8 +62,6 @@ class PodCidrAllocator:
         self._taken = TakenRanges()
         # The range that was assigned last, by IP version.
         self._last: dict[int, Network] = {}
-        # The names of the nodes with an agent of 0.3.0.
-        self._old_agents: set[str] = set()
         self._widening = asyncio.Lock()
         # By cluster range: why it could not be widened. `_wake` clears this, so that it is tried again.
         self._not_widened: dict[Network, str] = {}
@@ -90,10 +78,6 @@ class PodCidrAllocator:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
-        was_old = name in self._old_agents
-        self._old_agents.discard(name)
-        if new is not None and _has_old_agent(new):
-            self._old_agents.add(name)
         texts = new.spec.podCIDRs[:] if new is not None else []
         if texts != (old.spec.podCIDRs[:] if old is not None else []):
             for block in self._ranges_by_node.pop(name, ()):
@@ -102,7 +86,7 @@ class PodCidrAllocator:
                 self._ranges_by_node[name] = _networks(texts)
                 for block in self._ranges_by_node[name]:
                     self._taken.add(block)
-        elif new is not None and was_old == (name in self._old_agents):
+        elif new is not None:
             return
         self._wake()
 
@@ -192,13 +176,6 @@ class PodCidrAllocator:
             default = self._cidrs.get("", KUBERNETES)
             if default is None:
                 return "the masters have not settled the cluster's pod range yet"
-            # An old agent cannot reach pod addresses, so the cluster's first assignment waits until all such
-            # agents are upgraded or removed.
-            if self._old_agents and not self._ranges_by_node:
-                return (
-                    f"node {min(self._old_agents)} has an agent of version 0.3.0, which cannot reach pod "
-                    "addresses: upgrade it, or delete its Node"
-                )
             ranges = ranges_of(default)
             for cluster_range in ranges.pods:
                 block = self._taken.first_free_of(cluster_range, candidates=preferred)

@@ -173,20 +173,14 @@ def update_node(node: core.Node, register: agent.Register, write_site: WriteSite
     """Copies the registration into the Node's metadata, and returns whether anything changed."""
     has_new_labels = _update_labels(node, register)
     has_new_site = write_site(node)
-    return _update_attach_annotation(node, register) or has_new_labels or has_new_site
+    return _accept_attachments(node) or has_new_labels or has_new_site
 
 
-def _update_attach_annotation(node: core.Node, register: agent.Register) -> bool:
-    """Marks whether CSI volumes may be attached to the node. Returns whether that has changed."""
-    annotations = node.metadata.annotations
-    mounts_csi_volumes = register.HasField("volumes_in_use")
-    if mounts_csi_volumes == (CONTROLLER_MANAGED in annotations):
-        return False
-    if mounts_csi_volumes:
-        annotations[CONTROLLER_MANAGED] = "true"
-    else:
-        del annotations[CONTROLLER_MANAGED]
-    return True
+def _accept_attachments(node: core.Node) -> bool:
+    """Marks that CSI volumes may be attached to the node. Returns whether the mark is new."""
+    is_new = CONTROLLER_MANAGED not in node.metadata.annotations
+    node.metadata.annotations[CONTROLLER_MANAGED] = "true"
+    return is_new
 
 
 def _update_labels(node: core.Node, register: agent.Register) -> bool:
@@ -243,9 +237,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     status.declaredFeatures[:] = sorted(set(register.declared_features))
     del status.runtimeHandlers[:]
     status.runtimeHandlers.extend(register.runtime_handlers)
-    # An agent without CSI support cannot tell what a newer one has left mounted, so the list then stays.
-    if register.HasField("volumes_in_use"):
-        update_volumes_in_use(node, register.volumes_in_use)
+    update_volumes_in_use(node, register.volumes_in_use)
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
     optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS, *_PASSING_CONDITIONS}

@@ -41,8 +41,8 @@ class NodeClock:
         `now_ns` is the master's wall time.
         """
         # `said_ns` is the node's wall time when it sent the message.
-        ahead_ns = message.said_ns - now_ns if message.said_ns else _ahead_by_conditions(message, now_ns)
-        if ahead_ns is not None and abs(ahead_ns - self.ahead_ns) > TOLERANCE_NS:
+        ahead_ns = message.said_ns - now_ns
+        if message.said_ns and abs(ahead_ns - self.ahead_ns) > TOLERANCE_NS:
             self.ahead_ns = ahead_ns if abs(ahead_ns) > TOLERANCE_NS else 0
         if not self.ahead_ns:
             return
@@ -78,24 +78,6 @@ class NodeClock:
 
 def _statuses(reports: Iterable[agent.PodReport]) -> list[core.PodStatus]:
     return [report.status for report in reports]
-
-
-def _ahead_by_conditions(message: agent.AgentMessage, now_ns: int) -> int | None:
-    """Estimates how far a node's clock is ahead, or returns None if the message has no timestamp.
-
-    Agents of Orchestra 0.3 do not set `said_ns`, so this uses the lastHeartbeatTime of the node's conditions.
-    That is truncated to seconds, which leaves a range of possible offsets, such as 2.4 to 3.4 seconds. The
-    result is the value in that range that is closest to zero.
-    """
-    kind = message.WhichOneof("message")
-    if kind not in ("register", "node_report"):
-        return None
-    heartbeat_ns = max((ns_of(c.lastHeartbeatTime) for c in getattr(message, kind).conditions), default=0)
-    if not heartbeat_ns:
-        return None
-    if heartbeat_ns > now_ns:
-        return heartbeat_ns - now_ns
-    return min(heartbeat_ns + NS_PER_SECOND - now_ns, 0)
 
 
 @lru_cache(maxsize=1024)

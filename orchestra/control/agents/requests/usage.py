@@ -44,32 +44,27 @@ class UsageQueries:
 
     async def ask_probe(self, session: AgentSession, query: agent.ProbeQuery) -> agent.UsageReport | None:
         """Starts or reads a traffic probe. Returns None if the agent answers too late."""
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, probe=query))
+        return await self._ask(session, agent.Measure(probe=query))
 
     async def ask_sockets(self, session: AgentSession, uids: Collection[str]) -> agent.UsageReport | None:
         """Returns the sockets on which the given pods listen, or None if the agent answers too late."""
-        # Agents older than Orchestra 0.6.0 ignore `sockets_of` and measure usage instead. With TOTALS they
-        # at least need not wait for a second sample.
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, sockets_of=sorted(uids)))
+        return await self._ask(session, agent.Measure(sockets_of=sorted(uids)))
 
     async def ask_volumes(self, session: AgentSession, names: Collection[str]) -> agent.UsageReport | None:
         """Returns the disk usage of the named PersistentVolumes, or None if the agent answers too late."""
-        # TOTALS is for older agents, as in `ask_sockets`.
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, volumes=sorted(names)))
+        return await self._ask(session, agent.Measure(volumes=sorted(names)))
 
     async def ask_routes(self, session: AgentSession, query: agent.RouteQuery) -> agent.UsageReport | None:
         """Returns what the node's ingress proxy has served, or None if the agent answers too late."""
-        # TOTALS is for older agents, as in `ask_sockets`.
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, routes=query))
+        return await self._ask(session, agent.Measure(routes=query))
 
     async def ask_mesh(self, session: AgentSession) -> agent.UsageReport | None:
         """Returns the node's paths through the mesh between sites, or None if the agent answers too late."""
-        # TOTALS is for older agents, as in `ask_sockets`.
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, mesh=True))
+        return await self._ask(session, agent.Measure(mesh=True))
 
     async def ask_actors(self, session: AgentSession) -> agent.UsageReport | None:
         """Returns the agent's supervision tree, or None if the agent answers too late."""
-        return await self._ask(session, agent.Measure(detail=metrics.TOTALS, actors=True))
+        return await self._ask(session, agent.Measure(actors=True))
 
     async def ask_deleted_pods(
         self, session: AgentSession, query: agent.DeletedPodsQuery

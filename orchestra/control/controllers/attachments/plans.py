@@ -131,7 +131,7 @@ def plan_volume(observed: VolumeObserved, now_ns: int, wall_ns: int) -> VolumePl
         if own is not None:
             _plan_existing(plan, observed, own, users, wall_ns)
         elif not _accepts_attachments(observed.nodes[node].node):
-            # The node's agent is too old for CSI, and reports that itself.
+            # No agent has registered this node, so nothing could mount the volume.
             continue
         elif blocker := _blocking_attachment(observed, users, [*observed.attachments, *plan.attach]):
             plan.events += [_multi_attach_event(observed, user, blocker) for user in users]

@@ -29,7 +29,7 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
     FINISHED_PODS_MAX,
     UNKNOWN_NODE_SECONDS,
     FinishedPods,
-    auto_removal_ns,
+    asks_for_removal,
     garbage_reason,
     needs_clean_up,
     waits_for_node_until_ns,
@@ -140,13 +140,8 @@ class PodGarbageCollector:
                 # Otherwise the right to create pods would include the right to delete any Service.
                 if any(owner.uid == pod.metadata.uid for owner in service.metadata.ownerReferences):
                     await unless_gone(self._objects.delete(SERVICE, namespace, name, delete_options(service)))
-        removal_ns = auto_removal_ns(pod)
-        if removal_ns is None:
-            return DONE
-        if (left_ns := removal_ns - self._clock.wall_ns()) > 0:
-            now_ns = self._clock.monotonic_ns()
-            return requeue_at(now_ns + left_ns, now_ns)
-        await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
+        if asks_for_removal(pod):
+            await unless_gone(self._objects.delete(POD, *key_of(pod), delete_options(pod)))
         return DONE
 
     async def _remove_fenced(self, pod: core.Pod, reason: str) -> ReconcileResult:

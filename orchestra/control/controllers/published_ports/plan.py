@@ -77,8 +77,7 @@ def _verdict(nodes: Sequence[NodeObserved], host_ip: str) -> tuple[str, str, str
         others = " Other nodes cannot serve all ports either." if len(problems) > 1 else ""
         return "False", "PortUnavailable", f"Node {name} cannot serve {problem}.{others}"
     if pending := next((node.name for node in nodes if node.outcome is None), ""):
-        advice = "If this lasts, upgrade its agent: earlier releases do not publish ports."
-        return "Unknown", "NodePending", f"Node {pending} has not reported on the ports. {advice}"
+        return "Unknown", "NodePending", f"Node {pending} has not reported on the ports."
     if not nodes:
         return "False", "NoNodes", "No node is ready."
     if not any(node.outcome == Outcome() for node in nodes):

@@ -15,7 +15,6 @@ from typing import Final
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import BadRequest, Conflict, Forbidden, InternalError, Invalid
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.base.versions import orchestra_version_of
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -110,9 +109,6 @@ class ScaleToZeroReconciler:
         self._tracked: dict[str, _TrackedWorkload] = {}
         # The nodes that are ready or whose agent is restarting. All of them must answer a survey.
         self._serving_nodes: set[str] = set()
-        # The serving nodes whose agents are from Orchestra 0.3 or 0.4, which cannot make connections wait.
-        # While there is one, no workload sleeps.
-        self._old_nodes: set[str] = set()
         # The names of the autoscalers that keep a workload awake, for each such workload.
         self._needed_by: dict[_Target, set[str]] = {}
         self._service_index = ServiceSelectorIndex()
@@ -149,19 +145,12 @@ class ScaleToZeroReconciler:
 
     def _node_changed(self, old: core.Node | None, new: core.Node | None) -> None:
         name = latest(old, new).metadata.name
-        had_old_nodes = bool(self._old_nodes)
         self._serving_nodes.discard(name)
-        self._old_nodes.discard(name)
         # While its agent restarts, a node is not ready, but its kernel goes on carrying connections.
         if new is not None and (
             is_ready(new) or any(condition.reason == RESTARTING for condition in new.status.conditions)
         ):
             self._serving_nodes.add(name)
-            if orchestra_version_of(new.status.nodeInfo.kubeletVersion).startswith(("0.3.", "0.4.")):
-                self._old_nodes.add(name)
-        if had_old_nodes != bool(self._old_nodes):
-            for uid in self.all_keys():
-                self.queue.add(uid)
 
     def _autoscaler_changed(
         self, old: v2.HorizontalPodAutoscaler | None, new: v2.HorizontalPodAutoscaler | None
@@ -319,7 +308,6 @@ class ScaleToZeroReconciler:
             # an earlier template.
             partial_services=sorted(selecting - entry.services.keys()) if is_settled else (),
             webhooks=self._blocking_webhooks(entry),
-            old_nodes=tuple(self._old_nodes),
             is_settled=is_settled,
             is_needed=_target_of(entry) in self._needed_by,
             is_used=entry.has_pending_use or any(map(self._service_use.has_open_request, (uid, *services))),

@@ -89,8 +89,6 @@ class SleepObserved:
     # The admission webhooks that this workload's pods serve, and that the API server would call when the
     # workload is scaled up. While it sleeps nothing would answer those calls, so it could not wake.
     webhooks: Sequence[str] = ()
-    # The ready nodes whose agent is of a version that cannot hold connections.
-    old_nodes: Sequence[str] = ()
     # Whether all its replicas are ready, and no rollout is in progress.
     is_settled: bool = True
     # Whether an autoscaler with a minimum of zero replicas still needs some, and would wake it again at once.
@@ -205,10 +203,6 @@ def _obstacle(observed: SleepObserved) -> str:
         return (
             f'its own webhook "{observed.webhooks[0]}" would have to admit the pods that wake it: '
             "leave this namespace out with a namespaceSelector"
-        )
-    if observed.old_nodes:
-        return (
-            f"{_nodes_phrase(observed.old_nodes, 'runs', 'run')} an agent that is too old to hold connections"
         )
     return ""
 

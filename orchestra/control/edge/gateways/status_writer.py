@@ -158,7 +158,7 @@ class GatewayStatusReconciler:
         else:
             plan = self._planner.routes.get(key)
             source = str(key)
-            refusal = self._edge.proxies.refusal_reason(source) or self._edge.why_proxy_is_outdated(source)
+            refusal = self._edge.proxies.refusal_reason(source)
             conflicts = self._edge.table.conflicts_of(source) + self._planner.udp_routes.conflicts_of(key)
             await self._write_status(
                 obj, lambda before: statuses.route_status(before, plan, refusal, conflicts, now)

@@ -221,12 +221,10 @@ def add_rewrite(rule: routes.Rule, path: networking.HTTPIngressPath, settings: I
         # This rewrite leaves the request's path as it is.
         rewrite = rule.rewrites.add(pattern=pattern)
         rewrite.request_headers.add(name="X-Forwarded-Prefix", value=settings.forwarded_prefix)
-        rule.revision = 1
     if settings.rewrite is None or target == (path.path or "/"):
         return
     if rule.rewrites or not _PLAIN_TARGET.fullmatch(target):
         rule.rewrites.add(pattern=pattern).MergeFrom(settings.rewrite)
-        rule.revision = 1
     elif is_pattern and "$" in target:
         rule.filters.path.template = target
     else:

@@ -35,9 +35,7 @@ class UnrankedRule(NamedTuple):
 
 
 def redirect_rule(source: str, match: routes.Match, redirect: routes.Redirect) -> routes.Rule:
-    # An older agent ignores `location`, and without the other fields it would redirect to the same URL.
-    is_new = bool(redirect.location) and not redirect.HasField("path")
-    return routes.Rule(source=source, path=match, redirect=redirect, revision=1 if is_new else 0)
+    return routes.Rule(source=source, path=match, redirect=redirect)
 
 
 def slash_redirect(

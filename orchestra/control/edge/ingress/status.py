@@ -264,8 +264,6 @@ class IngressStatusReconciler:
         if rule_error:
             message = f"The proxy answers 500 for a rule that it cannot serve: {rule_error}"
             problems.append(Problem("RefusedByProxy", message))
-        if why_outdated := self._edge.why_proxy_is_outdated(source):
-            problems.append(Problem("RefusedByProxy", f"A proxy answers 503, because {why_outdated}"))
         for name in served.certificates:
             if refusal := proxies.refusal_reason(name):
                 problems.append(

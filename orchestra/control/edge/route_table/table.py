@@ -103,13 +103,9 @@ class RouteTable:
     def routes_of(self, source: str) -> SourceRoutes | None:
         return self._sources.get(source)
 
-    def requires_sign_in(self, source: str) -> bool:
-        """Whether a source exists, and its rules require the cluster's own sign-in."""
-        return source in self._sources and self._sources[source].requires_sign_in
-
     def sign_in_sources(self) -> list[str]:
         """Returns the sources whose rules require the cluster's own sign-in."""
-        return list(filter(self.requires_sign_in, self._sources))
+        return [name for name, source in self._sources.items() if source.requires_sign_in]
 
     def front(self, name: str) -> routes.Front | None:
         """Returns the definition of a front that is in effect, or None."""

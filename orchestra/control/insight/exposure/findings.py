@@ -2,9 +2,6 @@
 
 from collections.abc import Iterable, Iterator
 
-from orchestra import __version__
-from orchestra.base.versions import orchestra_version_of
-from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, PublicAddress, public_address_of
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.pods.start_order import PROJECT_LABEL, PROTECTED
@@ -50,25 +47,6 @@ def misplaced_findings(pods: Iterable[core.Pod]) -> Iterator[Finding]:
             "create them again, which puts them at home, or name the node in their nodeSelector",
             is_fatal=False,
             id="exposure/misplaced-pods",
-        )
-
-
-def old_agent_findings(nodes: Iterable[core.Node]) -> Iterator[Finding]:
-    """Yields a warning about the public nodes whose agents keep nothing private."""
-    public_nodes = sorted(
-        node.metadata.name
-        for node in nodes
-        if PUBLIC_ADDRESS_LABEL not in node.metadata.labels
-        and orchestra_version_of(node.status.nodeInfo.kubeletVersion) not in ("", __version__)
-        and public_address_of(node) is not PublicAddress.NONE
-    )
-    if public_nodes:
-        yield Finding(
-            f"every port and host name is open to the internet at {abbreviate_names(public_nodes)}: "
-            "the agent there is too old to keep anything private",
-            "upgrade Orchestra there",
-            is_fatal=False,
-            id="exposure/old-agents",
         )
 
 

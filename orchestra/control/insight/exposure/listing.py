@@ -110,16 +110,9 @@ class _Survey:
 
     def notes(self) -> list[str]:
         """Returns what the openings do not show."""
-        old = [name for name, node in self.nodes.classes.items() if not node.enforces]
-        shared = [it.metadata.name for it in self._node_objects if opens_pod_ports(it)]
-        reasons = (
-            (old, "Nothing is private at {}, where the agent is too old for that."),
-            (
-                sorted(shared),
-                "Pods at {} use the machine's network, and any port at which they listen may be open there.",
-            ),
-        )
-        return [text.format(abbreviate_names(names)) for names, text in reasons if names]
+        shared = sorted(it.metadata.name for it in self._node_objects if opens_pod_ports(it))
+        note = "Pods at {} use the machine's network, and any port at which they listen may be open there."
+        return [note.format(abbreviate_names(shared))] if shared else []
 
     async def openings(self) -> AsyncIterator[pb.Opening]:
         """Yields the host names, the applications' ports, the cluster's own ports, and the ranges."""

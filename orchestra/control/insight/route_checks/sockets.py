@@ -35,7 +35,7 @@ class PodSockets(NamedTuple):
 
 
 class SocketCache:
-    """The latest answer for each pod. Agents older than Orchestra 0.6.0 report no sockets."""
+    """The latest answer for each pod."""
 
     def __init__(self, hub: AgentHub, clock: Clock) -> None:
         self._hub = hub

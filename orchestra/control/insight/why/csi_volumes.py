@@ -110,10 +110,6 @@ def change_step(claim: storage.PersistentVolumeClaim, driver: str) -> pb.Step | 
 def driver_step(driver: str, node: core.Node, csi_node: storage.CSINode | None) -> pb.Step | None:
     """Explains that a pod's node cannot mount the volumes of a driver."""
     name = node.metadata.name
-    if csi.CONTROLLER_MANAGED not in node.metadata.annotations:
-        step = pb.Step(state=pb.BAD, text=f"The agent of node {name} is too old to mount CSI volumes.")
-        step.advice.add(text="Upgrade that agent.")
-        return step
     if csi_node is not None and any(each.name == driver for each in csi_node.spec.drivers):
         return None
     step = pb.Step(state=pb.BAD, text=f"The CSI driver {driver} is not registered on node {name}.")

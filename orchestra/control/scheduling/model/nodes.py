@@ -15,7 +15,6 @@ from typing import Any, Final, TypeVar
 from orchestra.control.scheduling.model.node_sets import ChangeLog, NodesByValue, NodeSet, toggle_nodes
 from orchestra.control.scheduling.model.pod_shape import PodShape, Taint
 from orchestra.control.scheduling.model.work_budget import WorkBudget
-from orchestra.objects.nodes.declared_features import supported_features
 from orchestra.objects.pods.isolation import cdi_devices_of
 from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
@@ -63,7 +62,7 @@ class NodeView:
         self.bit: NodeSet = 1 << number
         self.labels: Mapping[str, str] = {}
         self.cdi_devices: frozenset[str] = frozenset()
-        self.features = supported_features(())
+        self.features = frozenset[str]()
         self.taints: tuple[Taint, ...] = ()
         self.unschedulable = False
         self.ready = False
@@ -94,7 +93,7 @@ class NodeView:
         self.pods_allowed = self.allocatable.pop("pods", DEFAULT_PODS_ALLOWED)
         self.labels = dict(node.metadata.labels)
         self.cdi_devices = cdi_devices_of(node)
-        self.features = supported_features(node.status.declaredFeatures)
+        self.features = frozenset(node.status.declaredFeatures)
         self.taints = tuple(Taint(t.key, t.value, t.effect) for t in node.spec.taints)
         self.unschedulable = node.spec.unschedulable
         self.ready = any(c.type == "Ready" and c.status == "True" for c in node.status.conditions)

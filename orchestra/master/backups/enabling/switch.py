@@ -10,7 +10,6 @@ from orchestra.api.grpc.backup_ledger import AskMaster
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
-    NotSupported,
     OrchestraError,
     PreconditionFailed,
     UsageError,
@@ -47,11 +46,9 @@ MasterChecks = Mapping[str, pb.MasterCheck | ApiError]
 def obstacles(checks: MasterChecks) -> Iterator[str]:
     """Yields why some master could not use the setting when it leads."""
     for name, check in checks.items():
-        if isinstance(check, NotSupported):
-            yield f"master {name} is too old for `orchestra backup enable`: upgrade all masters"
-        elif isinstance(check, ApiError):
+        if isinstance(check, ApiError):
             continue
-        elif check.has_flags:
+        if check.has_flags:
             yield f"master {name} takes backups by its own flags: {_REMOVE_FLAGS}"
         elif check.restic_problem:
             yield check.restic_problem

@@ -66,7 +66,7 @@ async def _save_dump(
                     on_progress(Progress(done_bytes=reported))
                 yield part.data
         if not result.size:
-            raise OrchestraError("the leading master is too old to run dump commands: upgrade it")
+            raise OrchestraError("its workload has no dump command any more")
 
     async with aclosing(chunks()) as output:
         return await repository.back_up_dump(output, task), result

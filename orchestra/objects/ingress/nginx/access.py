@@ -64,7 +64,7 @@ _TOTAL_BYTES_MAX: Final = 1024 * 1024
 
 def read(reader: AnnotationReader, settings: IngressSettings) -> None:
     """Runs after the groups `external_auth` and `limits`."""
-    # Only a field that is set may be touched, because a rule with `access` is withheld from older nodes.
+    # Only a field that is set may be touched, because a rule with `access` counts as protected.
     rule = settings.rule
     if sources := _source_rules(reader):
         rule.access.sources.extend(sources)

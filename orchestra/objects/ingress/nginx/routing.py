@@ -153,7 +153,6 @@ def _read_request_headers(reader: AnnotationReader, settings: IngressSettings) -
         host = "${best_http_host}"
     if "$" in host:
         filters.request_headers.set.add(name="Host", value=host, is_template=True)
-        settings.rule.revision = 1
     elif host:
         filters.host = host
     prefix = reader.parse("x-forwarded-prefix", partial(_parse_forwarded_prefix, reader), "")
@@ -164,7 +163,6 @@ def _read_request_headers(reader: AnnotationReader, settings: IngressSettings) -
         settings.forwarded_prefix = prefix
     elif "$" in prefix:
         filters.request_headers.set.add(name="X-Forwarded-Prefix", value=prefix, is_template=True)
-        settings.rule.revision = 1
     elif prefix:
         filters.request_headers.set.add(name="X-Forwarded-Prefix", value=prefix)
 

@@ -108,8 +108,6 @@ def read(reader: AnnotationReader, settings: IngressSettings) -> None:
     if settings.backend_protocol == "FCGI":
         _read_fast_cgi(reader, transport)
         settings.backend.protocol = routes.Backend.FCGI
-        # An older agent would speak HTTP to the backend.
-        settings.rule.revision = 1
     if transport.ByteSize():
         settings.rule.transport.MergeFrom(transport)
 

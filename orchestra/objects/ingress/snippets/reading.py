@@ -78,8 +78,6 @@ class _SnippetReader:
             rule.script.MergeFrom(translator.path_script)
         if translator.path_sources:
             rule.access.sources.extend(translator.path_sources)
-        if translator.path_script.ByteSize() or self._settings.host_scripts:
-            rule.revision = max(rule.revision, 1)
         if self._implied:
             implied_rule = self._read_transport(self._implied, with_own_annotations=True).rule
             rule.timeout_ms = implied_rule.timeout_ms

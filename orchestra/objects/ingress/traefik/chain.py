@@ -75,8 +75,6 @@ class Chain:
             # These steps come first, so that a snippet's `break` cannot skip them.
             self.script.MergeFrom(self.rule.script)
             self.rule.script.CopyFrom(self.script)
-        if self.script.ByteSize() or self.rule.rewrites:
-            self.rule.revision = 1
 
 
 def assign(variable: str, template: str = "1") -> routes.Step:

@@ -14,7 +14,7 @@ from orchestra.objects.ingress.reader import AnnotationReader
 from orchestra.objects.ingress.settings import IngressSettings
 from orchestra.objects.ingress.source_ranges import parse_ranges, restrict_sources
 from orchestra.objects.ingress.traefik.fields import Annotations
-from orchestra.objects.ingress.traefik.names import CLASS, ENTRY_POINTS_SETTING
+from orchestra.objects.ingress.traefik.names import ENTRY_POINTS_SETTING
 from orchestra.objects.ingress.values import split_list
 
 # The annotations that list entry points. The first one that is set counts. The others are Traefik 1's.
@@ -80,7 +80,8 @@ def read(reader: AnnotationReader, annotations: Annotations, settings: IngressSe
     if list(ranges) == ["https"]:
         settings.forbids_http = True
     elif list(ranges) == ["http"]:
-        _serve_only_http(reader, annotations, name, settings)
+        settings.serves_https = False
+        settings.ssl_redirect = False
 
 
 def _named_entry_points(reader: AnnotationReader, annotations: Annotations, name: str) -> list[EntryPoint]:
@@ -101,20 +102,3 @@ def _named_entry_points(reader: AnnotationReader, annotations: Annotations, name
             name, f"{subject}, which may be meant for only some clients. Define it in {_SETTING}, {advice}"
         )
     return known
-
-
-def _serve_only_http(
-    reader: AnnotationReader, annotations: Annotations, name: str, settings: IngressSettings
-) -> None:
-    if (
-        reader.ingress.spec.tls
-        and reader.ingress_class != CLASS
-        and not annotations.text("router.middlewares")
-    ):
-        # Release 0.5.0 redirected such an Ingress to HTTPS permanently, and browsers remember that.
-        annotations.warn(
-            name, "names no entry point for HTTPS, but the Ingress has spec.tls, so HTTPS is served too"
-        )
-    else:
-        settings.serves_https = False
-        settings.ssl_redirect = False

@@ -184,7 +184,7 @@ class Authenticator:
         if credential.name == UNSECURED.name and self._keys.is_secure:
             raise Unauthorized("the session is from before the cluster was closed: run `orchestra dashboard`")
         if credential.HasField("session"):
-            # A master of an earlier release may have begun the session after the revocation.
+            # A revocation is stored before the user's sessions are removed.
             check_not_revoked(self._credential_cache, credential.name)
         return _identity(credential)._replace(audiences=_matching_audiences(API_AUDIENCES, audiences))
 

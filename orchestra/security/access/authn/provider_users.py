@@ -63,7 +63,7 @@ class StampedToken(NamedTuple):
     admitted_seconds: int = 0
 
     def encode(self) -> bytes:
-        # Masters of earlier releases can read the form without a stamp. A refresh token has no line break.
+        # A refresh token has no line break.
         return (f"{self.token}\n{self.admitted_seconds}" if self.admitted_seconds else self.token).encode()
 
     @classmethod

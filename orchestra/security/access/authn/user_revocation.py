@@ -74,7 +74,7 @@ async def admit_user(cache: CredentialCache, name: str) -> list[Credential]:
             revocation.admitted_seconds = admitted_seconds
         return admitted, ()
 
-    # A master of an earlier release may have added sessions or VPN clients since the revocation.
+    # The revocation may have been interrupted before it removed the user's sessions and VPN clients.
     await _remove_owned(cache, {each.name for each in revoked_records()})
     admitted, _ = await cache.change_credentials(plan)
     # After this, a new token is from `admitted_seconds` or later.

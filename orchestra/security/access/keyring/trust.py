@@ -33,8 +33,8 @@ SECRET_KEYS_MAX: Final = 1024
 # How many names of removed masters the record keeps in `former`. A removed master still knows the cluster's
 # keys, so an administrator can later "revoke" it by name, which replaces the authority and the Secrets' key.
 _FORMER_MAX: Final = 64
-# A master that refuses revoked users' ID tokens lists this name among its hosts. An earlier release rewrites
-# that list when it starts, as after a failed upgrade, whereas it would keep a field that it does not know.
+# Each master lists this name among its hosts. Without it, a master of 0.7.0 would report that the other one
+# accepts revoked users' ID tokens.
 ENFORCES_USER_REVOCATION: Final = "user-revocation.invalid"
 
 
@@ -157,15 +157,6 @@ def distribute_keys(trust: pb.Trust, keyring: pb.Keyring, members: Collection[st
     ]
     if not trust.awaited and trust.authorities[0].founding:
         trust.authorities[0].retired = True
-
-
-def masters_without_user_revocation(trust: pb.Trust, members: Collection[str]) -> list[str]:
-    """Returns the masters whose release accepts the ID tokens of a revoked user."""
-    return sorted(
-        name
-        for name, master in trust.masters.items()
-        if name in (members or trust.masters) and ENFORCES_USER_REVOCATION not in master.hosts
-    )
 
 
 def masters_behind(trust: pb.Trust, members: Collection[str]) -> list[str]:

@@ -79,9 +79,9 @@ class Attempt(NamedTuple):
 
     @property
     def step(self) -> Step:
-        """The step for which `new_attempt` has made this. Masters of release 0.6.0 always ask for consent."""
+        """The step for which `new_attempt` has made this. A client may send any other nonce."""
         found = re.search(r"\.([0-9]{1,2})$", self.nonce)
-        return Step(int(found[1]) & (~Step.USUAL).value) if found else Step.WITH_CONSENT
+        return Step(int(found[1]) & (~Step.USUAL).value) if found else Step.USUAL
 
 
 class Tokens(NamedTuple):

@@ -1,8 +1,7 @@
 """Tracks which masters are running, when they share an external etcd cluster.
 
 Like kube-apiserver's master leases: each master keeps a key with an etcd lease, which expires when the master
-dies. The key ends with the master's API address, and its value is the master's name. Masters of older
-Orchestra versions leave the value empty.
+dies. The key ends with the master's API address, and its value is the master's name.
 """
 
 import asyncio

@@ -82,10 +82,9 @@ def test_the_range_avoids_those_in_use():
 
 
 def test_why_clients_reach_no_routes():
-    current = pb.GatewayState(supports_routes=True)
+    current = pb.GatewayState()
     assert routes_problem("a", current, ["a"]) == ""
     assert "does not run the proxy" in routes_problem("a", current, ["b"])
-    assert "too old" in routes_problem("a", pb.GatewayState(), ["a"])
     assert routes_problem("a", pb.GatewayState(problem="it is down"), []) == ""
 
 

@@ -21,10 +21,10 @@ from orchestra_agent.network.addressing.topology import Topology
 
 
 class Agent:
-    """Keeps the shared objects as an agent does. An old one knows no Packs."""
+    """Keeps the shared objects as an agent does."""
 
-    def __init__(self, name, *, is_old=False):
-        self.name, self.is_old = name, is_old
+    def __init__(self, name):
+        self.name = name
         self.shared, self.topology, self.objects = SharedUpdateDecoder(), Topology(), {}
         # The messages of the current session as they came, and the kind and name of each order in them.
         self.messages, self.orders, self.drained = [], [], []
@@ -39,8 +39,7 @@ class Agent:
         self._up = asyncio.Queue()
         self.topology.start_list()
         bookmark = self.shared.start_session()
-        register = wire.Register(name=self.name, instance="1", bookmark=None if self.is_old else bookmark)
-        register.forgets_addresses = not self.is_old
+        register = wire.Register(name=self.name, instance="1", bookmark=bookmark)
         self._up.put_nowait(wire.AgentMessage(register=register))
         self.reading.set()
         self.task = asyncio.create_task(self._run(hub))
@@ -128,8 +127,8 @@ class Cluster:
         hub.start()
         return hub
 
-    async def connect(self, hub, count, *, is_old=False):
-        made = [Agent(f"n{len(self.agents) + number}", is_old=is_old) for number in range(count)]
+    async def connect(self, hub, count):
+        made = [Agent(f"n{len(self.agents) + number}") for number in range(count)]
         self.agents += made
         for agent in made:
             await agent.connect(hub)

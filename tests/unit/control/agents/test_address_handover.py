@@ -10,7 +10,7 @@ from orchestra.control.agents.address_handover import hand_over
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
-from orchestra.objects.pods.network import REUSE_DELAY_SECONDS, network_identity
+from orchestra.objects.pods.network import network_identity
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
@@ -57,12 +57,12 @@ class Scene:
 
 
 @asynccontextmanager
-async def scene(admitted="{role: admin}", *, is_old=False):
+async def scene(admitted="{role: admin}"):
     async with running() as made:
         spec = {"podCIDR": "10.9.0.0/24", "podCIDRs": ["10.9.0.0/24"]}
         await made.objects.create(core.Node(metadata={"name": "n0"}, spec=spec))
         hub = await made.leader()
-        await made.connect(hub, 3, is_old=is_old)
+        await made.connect(hub, 3)
         found = Scene(made, hub)
         rule = f"{{from: [{{podSelector: {{matchLabels: {admitted}}}}}]}}"
         await made.objects.create(
@@ -117,15 +117,6 @@ async def test_the_nodes_on_a_compose_network_confirm_that_the_pod_has_left_it()
         await quiet()
         assert (await found.hand_over(network), found.asked) == ("", [])
         assert (await found.hand_over({}), found.asked) == ("", [("n2", False)])
-
-
-async def test_an_older_agent_gets_time_in_place_of_a_question():
-    async with scene(is_old=True) as found:
-        await found.set_status("old", phase="Succeeded")
-        began = asyncio.get_running_loop().time()
-        assert await found.hand_over({}) == ""
-        assert asyncio.get_running_loop().time() >= began + REUSE_DELAY_SECONDS
-        assert found.asked == []
 
 
 @pytest.mark.parametrize("address", ["10.9.1.2", "db"])

@@ -78,8 +78,8 @@ def test_a_shared_volume_does_not_wait_for_its_other_nodes():
     assert step.text == "It is about to be attached to node n2."
 
 
-async def test_a_pod_waits_for_its_agent_its_driver_and_its_attachment():
-    def upgrade(node):
+async def test_a_pod_waits_for_its_driver_and_its_attachment():
+    def register(node):
         node.metadata.annotations[csi.CONTROLLER_MANAGED] = "true"
         node.status.volumesInUse.append(csi.unique_name(DRIVER, "data"))
 
@@ -98,10 +98,9 @@ async def test_a_pod_waits_for_its_agent_its_driver_and_its_attachment():
             csi_objects.pod("old", "n1", "data"),
         ):
             await objects.create(obj)
-        assert await cause(world, POD, "old") == "BAD The agent of node n1 is too old to mount CSI volumes."
         for name in ("n1", "n2"):
-            await objects.mutate(NODE, "", name, upgrade)
-        await objects.mutate(NODE, "", "n1", upgrade, subresource="status")
+            await objects.mutate(NODE, "", name, register)
+        await objects.mutate(NODE, "", "n1", register, subresource="status")
         assert await cause(world, POD, "old") == f"BAD The CSI driver {DRIVER} is not registered on node n1."
         for name in ("n1", "n2"):
             await objects.create(csi_objects.csi_node(name))

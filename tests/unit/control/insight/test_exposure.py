@@ -182,18 +182,6 @@ async def test_the_listing_says_that_a_nat_may_pass_a_port_on():
         assert any("a cloud's NAT passes that port" in each for each in footnotes(await cluster.listing()))
 
 
-async def test_an_older_agent_is_listed_as_serving_everything():
-    async with home() as cluster:
-        await cluster.leader.create(ingress("lan", "nas.home.arpa/ web"))
-        await cluster.join("vm", VM, "", version="v1.34.3+orchestra.0.6.0")
-        assert (await cluster.reaches())["nas.home.arpa"] == ("INTERNET", ["vm"])
-        assert "Nothing is private at vm, where the agent is too old for that." in footnotes(
-            await cluster.listing()
-        )
-        (finding,) = await cluster.findings()
-        assert "open to the internet at vm" in finding.problem
-
-
 class Tenant(Caller):
     """A caller who may list only these resources, in any namespace."""
 

@@ -38,7 +38,7 @@ class Tenant(Caller):
 
 @asynccontextmanager
 async def proxies():
-    """Yields a cluster, its leader, and the monitors of the nodes n0 and n1. The agent of n2 is too old."""
+    """Yields a cluster, its leader, and the monitors of the nodes n0 and n1. The agent of n2 is silent."""
     async with running() as cluster:
         hub = await cluster.leader()
         web = await cluster.objects.create(ingress("web", "a.org/ web"))
@@ -46,8 +46,9 @@ async def proxies():
         monitors = {"n0": RouteMonitor(clock), "n1": RouteMonitor(clock)}
 
         def answer(node, measure):
-            report = monitors[node].report(measure.routes) if node in monitors else None
-            hub.usage_queries.answered(wire.UsageReport(id=measure.id, routes=report))
+            if node in monitors:
+                report = monitors[node].report(measure.routes)
+                hub.usage_queries.answered(wire.UsageReport(id=measure.id, routes=report))
 
         for agent in await cluster.connect(hub, 3):
             agent.on_measure = answer

@@ -63,11 +63,12 @@ async def test_a_claim_waits_for_two_supporting_nodes_and_says_what_each_lacks(w
     assert primaries(world) == []
     assert world.said("FailedScheduling")[-1] == (
         f"0/3 nodes are available: 1 node(s) didn't support mirrored volumes ({NO_UTILS}), 1 node(s) didn't "
-        f"support mirrored volumes (the agent is too old), 1 {NO_SECOND_NODE}."
+        f"support mirrored volumes (no agent has reported on this node), "
+        f"1 {NO_SECOND_NODE}."
     )
     assert (
         'claim "a" gets no volume: a mirrored volume needs two nodes that support it, and only n1 does '
-        f"(node n2: {NO_UTILS}; node old: the agent is too old)"
+        f"(node n2: {NO_UTILS}; node old: no agent has reported on this node)"
     ) in world.said("ProvisioningFailed")
     await report(world, "n2")
     await asyncio.sleep(15)
@@ -136,12 +137,12 @@ async def test_an_expansion_beyond_the_disk_is_refused_and_a_smaller_one_is_reco
     assert [each.type for each in status.conditions] == ["Unused"]
 
 
-def test_a_node_loses_its_support_when_an_older_agent_registers():
+def test_a_node_loses_its_support_when_its_agent_stops_reporting_it():
     node = core.Node()
     update_node_status(node, wire.Register(conditions=[support("")]))
     assert why_unsupported(node) == ""
     update_node_status(node, wire.Register())
-    assert why_unsupported(node) == "the agent is too old"
+    assert why_unsupported(node) == "no agent has reported on this node"
 
 
 async def test_only_a_new_class_has_its_parameters_checked(world):

@@ -167,7 +167,7 @@ async def test_a_selected_pod_waits_for_a_node_that_enforces_policies(remedy: st
         await bound(objects, "other")
         assert (await refused(objects, "db")).status.conditions[0].message == (
             '0/1 nodes are available: 1 node(s) could not enforce NetworkPolicy "closed" '
-            "(the node's agent is too old to enforce network policies)."
+            "(no agent has reported on this node)."
         )
         if remedy == "node":
             able = making.node(1).status.conditions[1:]

@@ -67,4 +67,4 @@ def test_only_a_fault_of_a_proxy_that_lasts_is_reported():
 def test_nodes_that_cannot_enforce_policies():
     nodes = [node("a", PoliciesEnforced="True"), node("old"), node("away", Ready="Unknown")]
     (problem,) = problems(edge.policy_findings(nodes))
-    assert problem.startswith("network policies are not enforced on old (old: the node's agent is too old")
+    assert problem.startswith("network policies are not enforced on old (old: no agent has reported")

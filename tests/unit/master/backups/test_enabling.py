@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.base.errors import NotSupported, Unavailable, UsageError
+from orchestra.base.errors import Unavailable, UsageError
 from orchestra.master.backups.enabling import record
 from orchestra.master.backups.enabling.switch import doubts, obstacles
 from orchestra.pb import trust_v1_pb2 as trust
@@ -71,13 +71,11 @@ def test_a_setting_is_paused_in_another_cluster_and_without_its_key():
     assert "DESTINATION" in record.pause_warning(stored, "restored", is_readable=False).remedy
 
 
-def test_an_old_master_is_an_obstacle_and_a_silent_one_only_a_doubt():
+def test_a_silent_master_is_only_a_doubt():
     checks = {"good": MasterCheck(), "down": Unavailable("no answer")}
     assert list(obstacles(checks)) == []
     (doubt,) = doubts(checks, is_open=False)
     assert "master down does not answer" in doubt
-    (obstacle,) = obstacles(checks | {"old": NotSupported("unknown method")})
-    assert "master old is too old" in obstacle
 
 
 @pytest.mark.parametrize(

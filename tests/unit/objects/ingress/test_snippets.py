@@ -109,11 +109,6 @@ def test_an_auth_snippet_sets_headers():
     assert "line 1 (if)" in refusal
 
 
-def test_older_agents_do_not_serve_a_snippet():
-    assert settings_of(server_snippet="location /a { deny all; }").rule.revision == 1
-    assert settings_of(configuration_snippet="return 403;").rule.revision == 1
-
-
 @pytest.mark.parametrize(
     ("data", "annotations", "message"),
     [

@@ -10,7 +10,7 @@ from bisect import bisect_left, insort
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.plans.pods import is_deleting, is_finished
-from orchestra.objects.pods.phases import AUTO_REMOVE, AWAIT_ATTACH, OWN_SERVICES
+from orchestra.objects.pods.phases import AUTO_REMOVE, OWN_SERVICES
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
 
@@ -18,8 +18,6 @@ from orchestra.pb import core
 FINISHED_PODS_MAX = 12_500
 # How long a pod whose manifest names an unknown node waits for that node to join.
 UNKNOWN_NODE_SECONDS = 40
-# How long a pod with AUTO_REMOVE stays for its client, which an older agent does not await.
-_CLIENT_SECONDS = 3
 
 
 def garbage_reason(pod: core.Pod, node_exists: bool) -> str | None:
@@ -39,15 +37,9 @@ def needs_clean_up(pod: core.Pod) -> bool:
     return is_finished(pod) and (AUTO_REMOVE in annotations or OWN_SERVICES in annotations)
 
 
-def auto_removal_ns(pod: core.Pod) -> int | None:
-    """Returns the Unix time at which a finished pod is removed at its own request, or None."""
-    if pod.metadata.annotations.get(AUTO_REMOVE) != "true" or is_deleting(pod):
-        return None
-    if AWAIT_ATTACH not in pod.metadata.annotations:
-        return 0
-    statuses = (*pod.status.initContainerStatuses, *pod.status.containerStatuses)
-    finished_ns = max((ns_of(each.state.terminated.finishedAt) for each in statuses), default=0)
-    return finished_ns + _CLIENT_SECONDS * NS_PER_SECOND
+def asks_for_removal(pod: core.Pod) -> bool:
+    """Whether a finished pod is removed at its own request."""
+    return pod.metadata.annotations.get(AUTO_REMOVE) == "true" and not is_deleting(pod)
 
 
 def _describe_missing_node(pod: core.Pod) -> str:

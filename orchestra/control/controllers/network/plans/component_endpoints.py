@@ -5,7 +5,7 @@
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from orchestra.base.steps import batches
 from orchestra.control.controllers.network.plans.endpoint_slices import (
@@ -20,9 +20,6 @@ from orchestra.objects.pods.network import gives_pods_addresses
 from orchestra.objects.validation.addresses import FAMILIES, family_of, ip_problem
 from orchestra.pb import core, discovery
 
-# Agents of these Orchestra releases do not open the ports. Listing them would raise alerts during an upgrade.
-_OLD_RELEASES: Final = ("0.4.", "0.5.")
-
 
 class Target(NamedTuple):
     """A master or a node that serves a component's metrics."""
@@ -36,11 +33,8 @@ class Target(NamedTuple):
 
 def node_target(node: core.Node | None, component: Component) -> Target | None:
     """Returns the target of a component on a node, or None if the node does not run that component."""
-    if node is None:
-        return None
-    # This is empty for a Node that a user has created, and for the oldest agents.
-    release = node.status.nodeInfo.kubeletVersion.partition("+orchestra.")[2]
-    if not release or release.startswith(_OLD_RELEASES):
+    # A Node that a user has created, or a simulated one, has no such version.
+    if node is None or "+orchestra." not in node.status.nodeInfo.kubeletVersion:
         return None
     # An agent runs its DNS server only if the node has a pod network.
     if component is DNS and not gives_pods_addresses(node):

@@ -271,7 +271,7 @@ def _taints(observed: NodeObserved, wall_ns: int) -> tuple[core.Taint, ...] | No
         for condition in observed.node.status.conditions
         if condition.type in PRESSURE_TAINTS and condition.status == "True"
     ]
-    # A failed disk shares the taint of a full one, which other controllers and older masters already know.
+    # A failed disk shares the taint of a full one, which other controllers already know.
     disk_taint = (PRESSURE_TAINTS["DiskPressure"], NO_SCHEDULE)
     if disk_failure(observed.node) and disk_taint not in wanted:
         wanted.append(disk_taint)

@@ -75,9 +75,6 @@ class RouteActions:
             backend.weight = each.get("weight", 1)
             if backend.weight:
                 rule.backends.append(backend)
-        if any(each.HasField("access") for each in rule.backends):
-            # The agent of an older release would ignore a backend's authentication.
-            rule.revision = 1
         return rule
 
     def _record_unresolved(self, error: UnresolvedReference) -> None:

@@ -52,7 +52,7 @@ async def test_an_agent_that_resumes_at_any_point_and_any_leader_has_what_the_st
     async with running() as cluster:
         await cluster.node(9, "a")
         hub, following = await cluster.leader(), await cluster.follower()
-        agents = [*await cluster.connect(hub, 3), *await cluster.connect(hub, 1, is_old=True)]
+        agents = await cluster.connect(hub, 4)
         for step in range(120):
             agent, what = rng.choice(agents), rng.randrange(20)
             if what == 0:

@@ -18,7 +18,7 @@ class CsiAgent:
     def __init__(self, hub, name="n1", in_use=()):
         self.updates = []
         self._up = asyncio.Queue()
-        volumes = None if in_use is None else wire.VolumesInUse(names=in_use)
+        volumes = wire.VolumesInUse(names=in_use)
         register = wire.Register(name=name, instance="1", volumes_in_use=volumes)
         self._up.put_nowait(wire.AgentMessage(register=register))
         self._task = asyncio.create_task(self._run(hub))
@@ -60,14 +60,13 @@ def attachment(name, node):
     return storage.VolumeAttachment(metadata={"name": name}, spec=spec)
 
 
-async def test_an_agent_gets_all_drivers_and_its_own_attachments_if_it_supports_csi():
+async def test_an_agent_gets_all_drivers_and_its_own_attachments():
     async with running() as cluster:
         await cluster.objects.create(storage.CSIDriver(metadata={"name": "first"}))
         await cluster.objects.create(attachment("early", "n1"))
         hub = await cluster.leader()
         agent = CsiAgent(hub)
-        old_agent = CsiAgent(hub, "n2", in_use=None)
-        cluster.agents += [agent, old_agent]
+        cluster.agents.append(agent)
         await quiet()
         await cluster.objects.create(attachment("other", "n2"))
         await cluster.objects.create(attachment("late", "n1"))
@@ -75,10 +74,8 @@ async def test_an_agent_gets_all_drivers_and_its_own_attachments_if_it_supports_
         await cluster.remove(CSI_DRIVER, "first")
         await quiet()
         assert agent.updates == ["+first", "+early", "+late", "-first"]
-        assert old_agent.updates == []
         nodes = hub.informers.of(NODE)
         assert nodes.get("", "n1").metadata.annotations[csi.CONTROLLER_MANAGED] == "true"
-        assert csi.CONTROLLER_MANAGED not in nodes.get("", "n2").metadata.annotations
 
 
 async def test_an_earlier_detach_reaches_the_agent_before_the_acknowledgement():

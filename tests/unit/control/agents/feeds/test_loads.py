@@ -29,12 +29,11 @@ def usage(uid: str, millis: int) -> metrics.PodUsage:
 
 
 class Agent:
-    """The far end of a session. It answers Measure and LoadQuery with `usage`, unless that is empty."""
+    """The far end of a session. It answers LoadQuery with `usage`, unless that is empty."""
 
     def __init__(self, hub: AgentHub, register: agent.Register) -> None:
         self.lists: list[list[str]] = []
         self.usage: list[metrics.PodUsage] = []
-        self.polls = 0
         self.queries: list[tuple[list[str], int]] = []
         self._hub = hub
         self._up: asyncio.Queue[agent.AgentMessage] = asyncio.Queue()
@@ -53,9 +52,6 @@ class Agent:
                 if self.usage:
                     answer = agent.LoadReport(id=sent.load_query.id, pods=self.usage)
                     self._up.put_nowait(agent.AgentMessage(load_report=answer))
-            elif not isinstance(sent, bytes) and sent.HasField("measure"):
-                self.polls += 1
-                self._hub.usage_queries.answered(agent.UsageReport(id=sent.measure.id, pods=self.usage))
 
     async def report(self, *pods: metrics.PodUsage, risen: tuple[str, ...] = ()) -> None:
         self._up.put_nowait(agent.AgentMessage(load_report=agent.LoadReport(pods=pods, risen=risen)))
@@ -70,8 +66,8 @@ class Leader:
         self.news: list[object] = []
         self.loads.subscribe(self.news.append)
 
-    async def connect(self, name: str, *, is_old: bool = False) -> Agent:
-        made = Agent(self.hub, agent.Register(name=name, instance="1", follows_loads=not is_old))
+    async def connect(self, name: str) -> Agent:
+        made = Agent(self.hub, agent.Register(name=name, instance="1"))
         self.tasks.start(name, made.run)
         await asyncio.sleep(0.5)
         return made
@@ -106,7 +102,6 @@ async def test_an_agent_hears_only_of_changes_among_its_own_pods(leader: Leader)
     await leader.follow("a")
     await leader.follow("b")
     assert (one.lists, other.lists) == ([["p1", "p2"], ["p2"], []], [])
-    assert one.polls == 0
 
 
 async def test_autoscalers_hear_of_first_measurements_and_rises_only(leader: Leader) -> None:
@@ -160,19 +155,3 @@ async def test_a_measurement_expires_or_is_withdrawn(leader: Leader) -> None:
     assert (leader.cpu("p1"), leader.cpu("p2")) == (5, None)
     await asyncio.sleep(1)
     assert leader.cpu("p1") is None
-
-
-async def test_an_old_agent_is_polled_and_only_whole_windows_count(leader: Leader) -> None:
-    old = await leader.connect("n1", is_old=True)
-    old.usage = [usage("p1", 900)]
-    await leader.follow("a", pod("p1"), pod("p2"))
-    assert leader.cpu("p1") is None
-    old.usage = [usage("p1", 100), usage("p2", 3)]
-    await asyncio.sleep(5)
-    assert (leader.cpu("p1"), leader.cpu("p2")) == (100, None)
-    old.usage = [usage("p2", 50)]
-    await asyncio.sleep(15)
-    assert (leader.cpu("p1"), leader.cpu("p2")) == (None, 50)
-    await leader.follow("a")
-    await asyncio.sleep(60)
-    assert (old.polls, old.lists) == (3, [])

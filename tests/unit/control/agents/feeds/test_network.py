@@ -8,24 +8,20 @@ from orchestra.pb import core
 
 
 @pytest.mark.parametrize(
-    ("ready", "status", "reason", "version", "expected"),
+    ("ready", "status", "reason", "expected"),
     [
-        ("True", "True", "Routes", "v0.5.0", True),
-        ("True", "False", "NoAnswer", "v0.5.0", True),
-        ("Unknown", "True", "Routes", "v0.5.0", False),
-        ("True", "False", "HostNetwork", "v0.5.0", False),
-        ("True", "True", "Routes", "v0.4.0", False),
+        ("True", "True", "Routes", True),
+        ("True", "False", "NoAnswer", True),
+        ("Unknown", "True", "Routes", False),
+        ("True", "False", "HostNetwork", False),
     ],
 )
-def test_a_node_is_awake_if_it_is_ready_and_its_agent_answers(ready, status, reason, version, expected):
+def test_a_node_is_awake_if_it_is_ready_and_its_agent_answers(ready, status, reason, expected):
     conditions = [
         {"type": "Ready", "status": ready},
         {"type": "PodNetwork", "status": status, "reason": reason},
     ]
-    assert (
-        answers_probes(core.Node(status={"conditions": conditions, "nodeInfo": {"kubeletVersion": version}}))
-        is expected
-    )
+    assert answers_probes(core.Node(status={"conditions": conditions})) is expected
 
 
 @pytest.mark.parametrize(("why", "expected"), [(NO_RANGE, ""), ("all ranges are taken", "10.0.0.1")])

@@ -146,24 +146,6 @@ async def test_a_deleted_node_keeps_its_member_only_if_it_needs_it_or_is_a_maste
         assert watcher.members == before
 
 
-async def test_an_old_agent_gets_no_route_to_another_site():
-    async with cluster_of_sites(LAN_MASTER, encryption="") as cluster:
-        old = cluster.machine("old", "192.168.1.12/24", version="0.5.0")
-        old.uplink = None
-        await cluster.connect(old)
-        with pytest.raises(PreconditionFailed, match="first upgrade old"):
-            await cluster.encrypt("sites", force=True)
-        await cluster.objects.delete(NODE, "", "old")
-        await cluster.encrypt("sites")
-        await cluster.connect(old)
-        assert not old.refusal
-        await cluster.join("vm", f"{VM}/24", "hoster")
-        assert "upgrade the agent" in old.refusal
-        await cluster.connect(old)
-        assert "upgrade the agent" in old.refusal
-        assert "vm" not in old.sites_seen
-
-
 async def test_the_mesh_is_limited(monkeypatch):
     monkeypatch.setattr(sites, "MESH_MEMBERS_MAX", 3)
     async with cluster_of_sites() as cluster:

@@ -63,32 +63,6 @@ def test_times_for_a_node_are_by_its_clock() -> None:
     assert _times(pod.status) == (100, 50)
 
 
-def test_the_clock_of_a_version_0_3_agent_is_read_from_its_conditions() -> None:
-    register = agent.Register(
-        name="n1", pods=[agent.PodReport(status=_status(ready=NOW // S - 3600, started=0))]
-    )
-    condition = register.conditions.add(type="MemoryPressure", status="False")
-    condition.lastHeartbeatTime.seconds = condition.lastTransitionTime.seconds = NOW // S - 3600
-    message = agent.AgentMessage(register=register)
-    clock = NodeClock()
-    clock.translate_received(message, NOW)
-    ready, unset = _times(message.register.pods[0].status)
-    assert (ready, unset) == (NOW // S, 0)
-    assert message.register.conditions[0].lastTransitionTime.seconds == NOW // S
-    later = _report(0, _status(ready=NOW // S - 3600, started=0))
-    clock.translate_received(later, NOW)
-    assert _times(later.status_report.pods[0].status)[0] == NOW // S
-
-
-@pytest.mark.parametrize("late_s", [0.0, 0.3, 0.9])
-def test_a_right_clock_of_version_0_3_counts_as_right_despite_whole_seconds(late_s: float) -> None:
-    register = agent.Register(name="n1", pods=[agent.PodReport(status=_status(ready=5, started=6))])
-    register.conditions.add(type="MemoryPressure").lastHeartbeatTime.seconds = NOW // S
-    message = agent.AgentMessage(register=register)
-    NodeClock().translate_received(message, NOW + int(late_s * S))
-    assert _times(message.register.pods[0].status) == (5, 6)
-
-
 def test_a_time_is_translated_the_same_in_every_report() -> None:
     clock, told = NodeClock(), set()
     said_ns = NOW + 3600 * S + S // 10

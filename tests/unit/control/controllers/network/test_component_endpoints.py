@@ -62,7 +62,7 @@ def test_which_services_are_metrics_services(asked: core.Service, component: Com
 def test_a_node_that_would_not_answer_is_no_target() -> None:
     assert node_target(core.Node(status=node_status()), KUBE_PROXY) == Target("192.0.2.11", is_ready=False)
     assert node_target(core.Node(status=node_status()), DNS) is None
-    for version in ("v1.34.3+orchestra.0.5.0", "v0.4.0", "v1.34.3"):
+    for version in ("simulated", "", "v1.34.3"):
         assert node_target(core.Node(status=node_status(version)), KUBE_PROXY) is None
 
 

@@ -31,8 +31,7 @@ async def test_both_are_warned_once_and_again_before_the_events_expire(world: Wo
         )
         await asyncio.sleep(5)
     said = (
-        'NetworkPolicy "closed" is not enforced for pod "db" on node "n1": '
-        "the node's agent is too old to enforce network policies"
+        'NetworkPolicy "closed" is not enforced for pod "db" on node "n1": no agent has reported on this node'
     )
     assert warnings() == [("db", said), ("closed", said)]
     await asyncio.sleep(1800)

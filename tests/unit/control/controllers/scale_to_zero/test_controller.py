@@ -11,7 +11,7 @@ from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE
 from orchestra.control.controllers.plans.pods import is_ready
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.codec import to_json
-from orchestra.objects.kinds import API_SERVICE, DEPLOYMENT, ENDPOINT_SLICE, NODE, SERVICE, kind_of
+from orchestra.objects.kinds import API_SERVICE, DEPLOYMENT, ENDPOINT_SLICE, SERVICE, kind_of
 from orchestra.objects.workloads.scale_to_zero import (
     ASLEEP,
     HOLD_SECONDS,
@@ -203,26 +203,6 @@ async def test_a_silent_node_keeps_it_awake(world: World, agents: dict[str, Agen
     ]
     assert len(listed(world)) == 2
     agents["n2"] = silent
-    await asleep(world, web)
-
-
-async def test_an_old_agent_wakes_it(world: World, agents: dict[str, Agent]) -> None:
-    web = await create(world)
-    await asleep(world, web)
-
-    async def run_version(version: str) -> None:
-        def change(node: core.Node) -> None:
-            node.status.nodeInfo.kubeletVersion = version
-
-        await world.objects.mutate(NODE, "", "n3", change, subresource="status")
-
-    await run_version("v0.4.0")
-    await asyncio.sleep(5)
-    assert len(listed(world)) == 2
-    assert said(world, "CannotSleep") == [
-        'It stays awake: the node "n3" runs an agent that is too old to hold connections'
-    ]
-    await run_version("v1.34.3+orchestra.0.5.0")
     await asleep(world, web)
 
 

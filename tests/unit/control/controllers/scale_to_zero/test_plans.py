@@ -49,7 +49,6 @@ def test_it_asks_when_the_time_could_be_over_and_again_without_endpoints():
         {"is_listed": True},
         {"is_settled": False},
         {"is_reachable": False},
-        {"old_nodes": ["n1"]},
         {"idle_ns": 0},
     ],
 )

@@ -116,10 +116,3 @@ def test_a_filter_that_may_guard_a_backend_is_never_skipped(plans, filters, reas
     plans.route(where.replace("FILTERS", filters))
     assert plans.verdicts() == {"Accepted": "True/Accepted", "ResolvedRefs": f"False/{reason}"}
     assert not any(backend.service for backend in served_rule(plans).backends)
-
-
-def test_an_older_agent_does_not_serve_a_backend_without_its_authentication(plans):
-    plans.route(f"backendRefs: [{{name: web, port: 80, filters: [{AUTH}]}}]")
-    [sent] = plans.rules()
-    assert sent.answer.status == 503
-    assert sent.guarded.backends[0].access.external.destination.backend.service == "web"

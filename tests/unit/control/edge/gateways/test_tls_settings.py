@@ -41,7 +41,6 @@ def verdicts(plans, name="p"):
 
 def test_a_backend_follows_its_policy_and_its_authority(plans):
     add_policy(plans)
-    assert plans.rules()[0].answer.status == 503, "an older agent would not verify the backend"
     assert backend(plans).protocol == routes.Backend.HTTPS
     assert backend(plans).tls == routes.BackendTls(authorities=CA, server_name="p.test")
     assert verdicts(plans) == VALID

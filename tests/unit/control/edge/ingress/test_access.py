@@ -4,7 +4,6 @@ import pytest
 
 from orchestra.objects.ingress.htpasswd import parse_htpasswd
 from orchestra.objects.ingress.parsing import parse_ingress_settings
-from orchestra.objects.network.route_revisions import guard_rule, unguard_rules
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.backends import forwarding_backend
@@ -12,7 +11,7 @@ from orchestra_agent.network.ingress.haproxy.escaping import UnservableRule
 from orchestra_agent.network.ingress.haproxy.policies.basic_auth import over_load_budget
 from tests.unit.control.edge.ingress.passwords import HASHES, SLOW_HASH, password_secret
 from tests.unit.control.edge.ingress.translating import Objects, global_settings
-from tests.unit.control.edge.leader import decide, ingress, service
+from tests.unit.control.edge.leader import ingress, service
 
 BASIC = {"auth_type": "basic", "auth_secret": "users"}
 
@@ -187,13 +186,3 @@ def test_a_namespace_loses_only_its_own_expensive_password_files():
     assert dropped([users("full", 50), users("other", 49), *greedy]) == [False] * 4 + [True] * 2
     # The node's limit is reached only when many namespaces are close to theirs.
     assert dropped([users(f"n{count}", count) for count in range(45, 52)]) == [False] * 6 + [True]
-
-
-def test_an_old_agent_closes_all_paths_of_a_protected_text_prefix():
-    protected = routes.Rule(path={"value": "/admin", "is_text": True}, access={"satisfy_any": True})
-    host = routes.Host(rules=[guard_rule(protected), routes.Rule(backends=[{"service": "web", "port": 80}])])
-    # An old agent does not know this field.
-    host.rules[0].path.ClearField("is_text")
-    hosts = {("nodes/80", "a.org", False): host}
-    assert [decide(hosts, f"http://a.org{path}") for path in ("/admin.php", "/other")] == [503, "web:80"]
-    assert unguard_rules(host).rules[0] == protected

@@ -213,7 +213,7 @@ async def test_the_class_is_the_default_unless_another_is(leader):
 
 async def test_which_nodes_get_routes_and_keys(leader, monkeypatch):
     monkeypatch.setattr(proxies, "NODES_MAX", 3)
-    for name, more in (("old", {"version": "v0.4.0"}), ("n3", {}), ("a-late-one", {})):
+    for name, more in (("no-agent", {"version": ""}), ("n3", {}), ("a-late-one", {})):
         await asyncio.sleep(1)
         await leader.join(name, **more)
 

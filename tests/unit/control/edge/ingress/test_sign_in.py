@@ -81,13 +81,6 @@ def test_sign_in_needs_a_host():
     assert (rule.answer.status, refusals) == (503, [f"With the annotation {SIGN_IN}, each rule needs a host"])
 
 
-def test_an_agent_of_the_previous_revision_gets_an_error_in_place_of_the_rule(monkeypatch):
-    monkeypatch.setattr(route_revisions, "ROUTES_REVISION", 1)
-    application = protected("a", "a.org/(.*) web ImplementationSpecific", rewrite_target="/$1")
-    rule, _ = served("https://a.org/", keys_secret(), application)
-    assert (rule.answer.status, list(rule.backends)) == (503, [])
-
-
 def test_the_dashboard_leads_only_to_its_own_path_on_verified_masters():
     rule, refusals = served("https://dash.org/", dashboard(), root_ca())
     assert (refusals, rule.filters.path.prefix) == ([], "/dashboard")
@@ -143,12 +136,6 @@ async def test_the_keys_follow_the_provider_and_the_dashboard():
         second = await settings_become(lambda found: found.key != first.key)
         await leader.objects.delete(SECRET, *SESSION_KEYS_KEY)
         await settings_become(lambda found: found != 503 and found.key != second.key)
-
-        assert not [each for each in await leader.events("a") if "too old" in each]
-        old_agent = await leader.join("old")
-        old_agent.report = routes.ProxyReport(ports=PORTS)
-        old_agent.send_report()
-        assert any(f"node old is too old for {SIGN_IN}" in each for each in await leader.events("a"))
 
         await leader.objects.delete(INGRESS, *DASHBOARD_KEY)
         await settings_become(lambda found: found == 503)

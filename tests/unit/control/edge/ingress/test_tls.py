@@ -6,7 +6,6 @@ from cryptography import x509
 from orchestra.control.edge.route_table import HostPart, RouteTable, SourceRoutes
 from orchestra.control.edge.route_table.sources import HostKey
 from orchestra.objects.network.pem_bundles import certificates_in, limit_depth
-from orchestra.objects.network.route_revisions import guard_rule
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.authorities import Identity, authority, secret_of
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all
@@ -57,21 +56,6 @@ def test_a_restriction_that_cannot_be_enforced_refuses_the_ingress(annotations, 
     assert not hosts["443", "a.org"].HasField("stream")
 
 
-@pytest.mark.parametrize(
-    ("annotations", "is_guarded"),
-    [
-        ({"auth_tls_secret": "ca"}, True),
-        ({"proxy_ssl_verify": "on", "backend_protocol": "HTTPS"}, True),
-        ({"proxy_ssl_secret": "tls", "backend_protocol": "HTTPS"}, False),
-        ({"ssl_passthrough": "true"}, False),
-    ],
-)
-def test_an_older_agent_serves_only_what_it_served_safely_before(annotations, is_guarded):
-    hosts, problems = translated(ingress("i", "a.org/ web", **annotations))
-    (rule,) = hosts["443", "a.org"].rules
-    assert (guard_rule(rule).HasField("guarded"), problems) == (is_guarded, "")
-
-
 @pytest.mark.parametrize("has_stranger", [False, True])
 def test_the_other_ingresses_of_a_host_are_never_served_without_its_client_certificates(has_stranger):
     """With an older Ingress of another namespace, the host cannot ask for certificates."""
@@ -84,7 +68,7 @@ def test_the_other_ingresses_of_a_host_are_never_served_without_its_client_certi
     for port in ("80", "443"):
         rules = {rule.path.value: rule for rule in hosts[port, "a.org"].rules}
         assert rules["/sibling"].access == rules[""].access
-        assert guard_rule(rules["/sibling"]).answer.status == 503
+        assert rules["/sibling"].HasField("access")
         assert not has_stranger or not rules["/old"].HasField("access")
 
 

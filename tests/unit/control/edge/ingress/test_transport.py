@@ -18,7 +18,6 @@ def translated(*objects, class_name="orchestra", **annotations):
     made.spec.ingressClassName = class_name
     entries, problems = translate_all(service("web"), made, *objects)
     rules = {each.host.front: each.host.rules[0] for each in entries if each.HasField("host")}
-    rules = {front: rule.guarded if rule.HasField("guarded") else rule for front, rule in rules.items()}
     return rules["nodes/80"], rules["nodes/443"], [each.message for each in problems]
 
 

@@ -72,5 +72,5 @@ def test_consent_is_tried_once_and_never_at_entra_id():
 
 def test_an_attempt_knows_its_step():
     assert all(new_attempt(Step(value)).step == Step(value) for value in range(32))
-    assert Attempt("", "from-an-older-master", "").step == Step.WITH_CONSENT
+    assert Attempt("", "without-a-step", "").step == Step.USUAL
     assert Attempt("", "unknown.64", "").step == Step.USUAL

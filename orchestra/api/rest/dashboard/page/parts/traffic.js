@@ -43,7 +43,7 @@ export function trafficLine({ requestsPerSecond, serverErrorShare = 0, p95Second
 }
 
 /**
- * The figures on a route's own page. Masters that are too old to count requests cause no card.
+ * The figures on a route's own page.
  * @param {{ target: Ref }} props
  */
 export function RouteTrafficCard({ target }) {
