@@ -109,14 +109,15 @@ NO_CREDENTIALS: Final = Credentials()
 
 
 def read_text(path: str) -> str:
-    """Reads a small text file, in UTF-8 or, as Windows may save it, in UTF-16. Raises: OrchestraError."""
+    """Reads a small text file. Raises: OrchestraError."""
+    from orchestra.objects.syntax.encodings import decode_file
+
     try:
         with open(path, "rb") as file:
             data = file.read(_FILE_BYTES_MAX)
     except OSError as error:
         raise OrchestraError(f"cannot read {path}: {error.strerror}") from error
-    encoding = "utf-16" if data[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8"
-    return data.decode(encoding, "replace").lstrip("\ufeff")
+    return decode_file(data, path)
 
 
 def credentials_of_context(context: Context) -> Credentials:

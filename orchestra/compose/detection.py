@@ -25,7 +25,8 @@ def is_compose(data: bytes) -> bool:
     try:
         text = decode_text(data)
     except Unreadable:
-        text = data.decode("ascii", "replace")
+        # The reader of manifests gives the same message.
+        return False
     if not any(key in text for key in _COMPOSE_KEYS):
         return False
     keys = set[str]()

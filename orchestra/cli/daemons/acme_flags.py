@@ -47,11 +47,14 @@ FLAGS = (
 
 def _read_account_binding(path: str) -> tuple[str, str]:
     """Reads the key ID and the HMAC key of an external account binding (EAB)."""
+    from orchestra.objects.syntax.encodings import decode_file
+
     try:
-        with open(path, encoding="ascii", errors="replace") as file:
-            found = re.fullmatch(r"([!-~]+):([\w-]+=*)", file.read(4096).strip(), re.ASCII)
+        with open(path, "rb") as file:
+            text = decode_file(file.read(4096), path)
     except OSError as error:
         raise UsageError(f"--acme-eab-file: cannot read {path}: {error.strerror}") from None
+    found = re.fullmatch(r"([!-~]+):([\w-]+=*)", text.strip(), re.ASCII)
     if found is None:
         raise UsageError(
             f"--acme-eab-file: {path} must hold one line KEY_ID:HMAC_KEY, with the key in base64url"

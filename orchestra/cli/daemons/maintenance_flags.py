@@ -75,6 +75,7 @@ def _autoscaler_settings(options: Any) -> NodeAutoscalerSettings | None:
     import shutil
 
     from orchestra.control.node_autoscaler.shapes import parse_shapes
+    from orchestra.objects.syntax.encodings import decode_file
 
     try:
         name, *arguments = shlex.split(options.node_provider) or [""]
@@ -83,7 +84,7 @@ def _autoscaler_settings(options: Any) -> NodeAutoscalerSettings | None:
     if (program := shutil.which(name)) is None:
         raise UsageError(f'--node-provider: "{name}" is not a program that this user can run')
     try:
-        shapes = parse_shapes(Path(options.node_shapes).read_text())
+        shapes = parse_shapes(decode_file(Path(options.node_shapes).read_bytes(), options.node_shapes))
     except OSError as error:
         raise UsageError(f"--node-shapes: cannot read {options.node_shapes}: {error.strerror}") from None
     except ValueError as error:

@@ -112,14 +112,12 @@ def parse_output_format(
             f"allowed formats are: {','.join(allowed)}"
         )
     if format_name.endswith("-file"):
-        from orchestra.objects.syntax.encodings import decode_text
-        from orchestra.objects.syntax.tree import Unreadable
+        from orchestra.objects.syntax.encodings import decode_file
 
         try:
-            # The file may be in UTF-8, UTF-16 or UTF-32. Any other encoding raises Unreadable.
             with open(argument, "rb") as file:
-                argument = decode_text(file.read(1 << 20))
-        except (OSError, Unreadable) as error:
+                argument = decode_file(file.read(1 << 20), argument)
+        except OSError as error:
             raise OrchestraError(f"cannot read the template {argument}: {error}") from error
         format_name = format_name.removesuffix("-file")
         argument = _columns_spec_from_file(argument) if format_name == "custom-columns" else argument

@@ -15,8 +15,7 @@ from typing import Any
 from orchestra.base.errors import UsageError
 from orchestra.base.system.files import kind_of_file
 from orchestra.objects import names
-from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.encodings import decode_file
 from orchestra.objects.validation.config_data import BYTES_MAX  # The size limit of a ConfigMap or Secret.
 from orchestra.pb import core
 
@@ -129,10 +128,7 @@ def _folder_entries(folder: Path, warn: Callable[[str], None]) -> Iterator[tuple
 
 def _read_env_file(path: str, environment: Mapping[str, str]) -> Iterator[tuple[str, str]]:
     """The `NAME=value` lines of an env file. A line with only NAME takes the value from `environment`."""
-    try:
-        text = decode_text(read_file(path))
-    except Unreadable as error:
-        raise UsageError(f"{path}:{error.line}: {error.message}") from None
+    text = decode_file(read_file(path), path)
     for number, line in enumerate(text.split("\n"), 1):
         line = line.lstrip()
         if not line or line.startswith("#"):

@@ -17,7 +17,7 @@ from orchestra.cli.session import Session
 KUSTOMIZATION_PREFIX: Final = "kustomization:"
 _KUSTOMIZATION_FILES: Final = ("kustomization.yaml", "kustomization.yml", "Kustomization")
 _CHART_FILE: Final = "Chart.yaml"
-_HEAD_BYTES: Final = 1 << 16
+_KUSTOMIZATION_BYTES_MAX: Final = 16 << 20
 
 
 def gather_sources(session: Session, *, takes_files: bool) -> None:
@@ -72,12 +72,13 @@ def is_kustomization_file(name: str) -> bool:
     """Whether a file is one for kustomize. Flux has an API object of the same kind, often in such a file."""
     if os.path.basename(name) not in _KUSTOMIZATION_FILES or not os.path.isfile(name):
         return False
+    from orchestra.objects.syntax.encodings import decode_file
+
     with open(name, "rb") as file:
-        # Without its zero bytes, ASCII text in UTF-16 or UTF-32 reads like UTF-8.
-        head = file.read(_HEAD_BYTES).replace(b"\0", b"")
+        text = decode_file(file.read(_KUSTOMIZATION_BYTES_MAX), name)
     # The apiVersion is optional in a kustomization, and nested ones belong to patches.
-    api_version = re.search(rb"""(?m)^[\x80-\xff]*apiVersion:\s*["']?(\S+)""", head)
-    return api_version is None or api_version[1].startswith(b"kustomize.config.k8s.io/")
+    api_version = re.search(r"""(?m)^apiVersion:\s*["']?(\S+)""", text)
+    return api_version is None or api_version[1].startswith("kustomize.config.k8s.io/")
 
 
 def is_chart(name: str) -> bool:

@@ -20,7 +20,7 @@ from orchestra.objects.kinds import SECRET
 from orchestra.objects.network.dns01 import dns_providers, dns_zones
 from orchestra.objects.network.host_arguments import host_and_path
 from orchestra.objects.network.https import DNS_ZONE_SECRET_TYPE
-from orchestra.objects.syntax.encodings import decode_text
+from orchestra.objects.syntax.encodings import decode_file
 from orchestra.pb import core, meta
 
 _NAMESPACE: Final = "kube-system"
@@ -83,7 +83,7 @@ def _read_credentials(provider: str, path: str) -> dict[str, str]:
         raise OrchestraError(f"cannot read the file that --credentials names: {error.strerror}") from None
     if len(data) > _FILE_BYTES_MAX:
         raise UsageError(f"the credentials have more than {_FILE_BYTES_MAX // 1024} KiB")
-    return parse_credentials(provider, decode_text(data))
+    return parse_credentials(provider, decode_file(data, "--credentials"))
 
 
 def _prompt_for_credentials(provider: str) -> dict[str, str]:

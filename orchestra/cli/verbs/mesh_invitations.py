@@ -30,9 +30,10 @@ _OUTSIDE: Final = ("192.0.2.255:9", "[2001:db8::1]:9")
 def _text_argument(session: Session, name: str) -> str:
     """Returns the command's only argument, or its standard input if that argument is "-"."""
     from orchestra.objects.network.wireguard.invitations import BYTES_MAX
+    from orchestra.objects.syntax.encodings import decode_file
 
     text = session.single_argument(name)
-    return sys.stdin.buffer.read(BYTES_MAX).decode(errors="replace") if text == "-" else text
+    return decode_file(sys.stdin.buffer.read(BYTES_MAX), "standard input") if text == "-" else text
 
 
 @contextmanager

@@ -54,7 +54,10 @@ def _read_url(session: Session) -> bytes:
     if url != "-":
         return url.encode(errors="replace")
     if not sys.stdin.isatty():
-        return sys.stdin.buffer.read(4 * settings.URL_CHARS_MAX).strip()
+        from orchestra.objects.syntax.encodings import decode_file
+
+        data = sys.stdin.buffer.read(4 * settings.URL_CHARS_MAX)
+        return decode_file(data, "standard input").strip().encode()
     import getpass
 
     try:

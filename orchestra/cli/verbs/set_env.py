@@ -63,11 +63,9 @@ async def _set_env(session: Session) -> int:
 
 def _read_edits_from_stdin() -> list[str]:
     from orchestra.cli.resources.files import read_bytes
+    from orchestra.objects.syntax.encodings import decode_file
 
-    try:
-        lines = [line.lstrip() for line in re.split(r"\r?\n", read_bytes("-").decode("utf-8-sig"))]
-    except UnicodeDecodeError:
-        raise UsageError("standard input is not UTF-8 text") from None
+    lines = [line.lstrip() for line in decode_file(read_bytes("-"), "standard input").split("\n")]
     return [line for line in lines if line and not line.startswith("#")]
 
 

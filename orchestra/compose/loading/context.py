@@ -4,7 +4,6 @@ A step records an error with `error` and continues, so that the user sees many e
 calls `raise_errors` before a step that would only report their consequences.
 """
 
-import codecs
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import NoReturn
@@ -121,34 +120,10 @@ class LoadContext:
             self.fail(named_at, f"cannot read {name}: {error.strerror or error}", key_path)
         self.count_against_limits(Location(name), characters=len(data))
         self.contents[path] = data
-        text = self._decode(data, name)
-        if "\0" in text:
-            line = text.count("\n", 0, text.index("\0")) + 1
-            # Windows PowerShell's `>>` appends UTF-16, whatever encoding the file has.
-            message = "this line has a NUL character, as UTF-16 in a UTF-8 file has: type the line again"
-            self.fail(Location(name, line), message)
-        return text
-
-    def _decode(self, data: bytes, name: str) -> str:
         try:
             return decode_text(data)
         except Unreadable as problem:
-            location = Location(name, problem.line)
-            # Only UTF-16 and UTF-32 have zero bytes.
-            if b"\0" in data:
-                self.fail(location, problem.message)
-        # Docker Compose accepts any bytes in an env file, and they are usually an accent in a comment.
-        self.warn(location, "this line is not UTF-8, so it was read as Windows-1252: save the file as UTF-8")
-        lines = data.removeprefix(codecs.BOM_UTF8).splitlines(keepends=True)
-        return decode_text(b"".join(map(_as_utf8, lines)))
-
-
-def _as_utf8(line: bytes) -> bytes:
-    try:
-        line.decode()
-    except UnicodeDecodeError:
-        return line.decode("cp1252", "replace").encode()
-    return line
+            self.fail(Location(name, problem.line), problem.message)
 
 
 def _one_short_line(message: str) -> str:

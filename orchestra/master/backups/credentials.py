@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
+from orchestra.objects.syntax.encodings import decode_file
 
 _NAMES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
-# Only this many characters of a credentials file are read.
-_FILE_CHARS_MAX = 1 << 16
+# Only this many bytes of a credentials file are read.
+_FILE_BYTES_MAX = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +46,10 @@ def load_credentials(file: str) -> S3Credentials:
 def load_password(file: str) -> str:
     """Reads a password as `restic --password-file` does. Raises: OrchestraError."""
     try:
-        with Path(file).open(encoding="utf-8-sig", newline="") as reader:
-            password = reader.read(_FILE_CHARS_MAX).strip()
+        with Path(file).open("rb") as reader:
+            password = decode_file(reader.read(_FILE_BYTES_MAX), file).strip()
     except OSError as error:
         raise OrchestraError(f"{file}: cannot read the backups' password ({error.strerror})") from error
-    except UnicodeDecodeError:
-        password = ""
     if not password or not password.isprintable():
         raise OrchestraError(f"{file}: needs the backups' password, as one line of text")
     return password
@@ -59,8 +58,8 @@ def load_password(file: str) -> str:
 def _read_variables(path: Path) -> dict[str, str]:
     """Reads the NAME=VALUE lines of a `.env` file, or of the profile `default` in an AWS credentials file."""
     try:
-        with path.open(encoding="utf-8", errors="replace") as file:
-            lines = file.read(_FILE_CHARS_MAX).splitlines()
+        with path.open("rb") as file:
+            lines = decode_file(file.read(_FILE_BYTES_MAX), str(path)).splitlines()
     except OSError as error:
         raise OrchestraError(f"{path}: cannot read the S3 credentials ({error.strerror})") from error
     values = {}

@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.master.backups.credentials import S3Credentials, load_credentials
+from orchestra.master.backups.credentials import S3Credentials, load_credentials, load_password
 
 
 @pytest.mark.parametrize(
@@ -78,3 +78,15 @@ def test_an_explicit_keep_keeps_only_what_is_named(line, keep, periods):
     parsed = parse(FLAGS, ["--backup-to=b", *line.split()])
     settings = settings_of(parsed.options, parsed.given_flags).backups
     assert (settings.keep, settings.keep_periods) == (keep, periods)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_credentials_and_passwords_that_windows_has_saved(tmp_path, encoding):
+    file = tmp_path / "secret"
+    file.write_text("AWS_ACCESS_KEY_ID=a\r\nAWS_SECRET_ACCESS_KEY=b\r\n", encoding)
+    assert load_credentials(str(file)).access_key == "a"
+    file.write_text("größe\r\n", encoding)
+    assert load_password(str(file)) == "größe"
+    file.write_text("größe\r\n", "cp1252")
+    with pytest.raises(OrchestraError, match="secret:1: not UTF-8"):
+        load_password(str(file))

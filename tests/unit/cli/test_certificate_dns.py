@@ -80,3 +80,12 @@ def test_the_most_specific_zone_decides_even_if_it_refuses():
     assert child.allows("shop", "*.shop.lab.example.org")
     assert child.allows("kube-system", "*.lab.example.org")
     assert zone("_acme-challenge.example.org").domains == ("example.org",)
+
+
+def test_a_zones_token_is_decoded_or_refused_but_never_misread():
+    data = {"zone": b"example.org", "provider": b"desec", "namespaces": b"shop"}
+    options = read_zone("z", data | {"auth-token": "hunter2\r\n".encode("utf-16")}).options
+    assert options == {"auth-token": "hunter2"}
+    refused = read_zone("z", data | {"auth-token": "jäger2".encode("cp1252")})
+    assert refused.problem == 'the key "auth-token" is not text: save it as UTF-8'
+    assert refused.allows("shop", "example.org")

@@ -218,7 +218,8 @@ def test_the_last_of_repeated_keys_counts():
         ('{"a": ]', 'web.yaml:1: not JSON: expected a value, found "]"'),
         ("{3: [}", "web.yaml:1: not JSON: expected a key in quotes, found 3"),
         (b"a: b\nc: \xff\n", "web.yaml:2: not UTF-8: byte 0xff at offset 8 is not valid"),
-        (b"a: b\nc: \x00\n", "web.yaml:2: control character U+0000 is not allowed"),
+        (b"a: b\nc: \x00\n", "web.yaml:2: not text, or it mixes encodings"),
+        (b"a: b\nc: \x01\n", "web.yaml:2: control character U+0001 is not allowed"),
     ],
 )  # fmt: skip
 def test_syntax_errors(text, expected):

@@ -16,6 +16,8 @@ from typing import Final, NamedTuple
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network.dns01 import dns_providers
 from orchestra.objects.network.https import is_in_domain
+from orchestra.objects.syntax.encodings import decode_text
+from orchestra.objects.syntax.tree import Unreadable
 
 # An annotation of the Secret. A user sets it to TEST_REQUESTED. The certificate controller then adds and
 # removes a TXT record, and replaces the value with TEST_PASSED, or with TEST_FAILED followed by the cause.
@@ -167,8 +169,14 @@ def read_zone(secret: str, data: Mapping[str, bytes]) -> DnsZone:
     After a mistake, the result has a `problem` and the fields that were read before the mistake. The fields
     that say who uses the zone are read first, so that those users are told about the problem.
     """
-    decoded = {key: value.decode("utf-8-sig", errors="replace").strip() for key, value in data.items()}
-    values = {key: value for key, value in decoded.items() if value}
+    values = {}
+    unreadable = ""
+    for key, value in data.items():
+        try:
+            if text := decode_text(value).strip():
+                values[key] = text
+        except Unreadable:
+            unreadable = f'the key "{key}" is not text: save it as UTF-8'
     zone = DnsZone(secret, provider=values.get("provider", "").lower())
     try:
         if "zone" not in values:
@@ -179,6 +187,8 @@ def read_zone(secret: str, data: Mapping[str, bytes]) -> DnsZone:
         zone = replace(zone, domains=tuple(map(parse_domain, domains)))
         grants = [_parse_grant(each, zone.domains) for each in _split(values.get("namespaces", ""))]
         zone = replace(zone, grants=tuple(grants))
+        if unreadable:
+            raise ValueError(unreadable)
         nameservers = _split(values.get("nameservers", ""))
         if len(nameservers) > _NAMESERVERS_MAX:
             raise ValueError(f"at most {_NAMESERVERS_MAX} name servers can be checked")
@@ -195,7 +205,7 @@ def read_zone(secret: str, data: Mapping[str, bytes]) -> DnsZone:
             options=options,
         )
     except ValueError as error:
-        return replace(zone, problem=str(error))
+        return replace(zone, problem=unreadable or str(error))
 
 
 def zone_for(zones: Iterable[DnsZone], namespace: str, host: str) -> DnsZone | None:

@@ -203,7 +203,7 @@ def test_paths_and_variables_follow_the_rules_of_windows():
     assert converted.model["services"]["a"]["volumes"][0]["source"] == "/c/Work/a"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\r\n", "\r"])
 def test_every_encoding_and_line_end_gives_the_same_model(encoding, line_end):
     texts = {"compose.yaml": "services:\n  a:\n    image: a\n    user: é$B\n", ".env": "# Größe\nB='ü'\n"}
@@ -211,17 +211,17 @@ def test_every_encoding_and_line_end_gives_the_same_model(encoding, line_end):
         {name: text.replace("\n", line_end).encode(encoding) for name, text in texts.items()}
     )
     assert project.model["services"]["a"]["user"] == "éü"
-    assert bool(project.warnings) == (encoding == "cp1252")
+    assert not project.warnings
 
 
-def test_a_byte_order_mark_is_skipped_in_a_line_that_is_not_utf8():
-    project = load_bytes({"compose.yaml": b"services: {a: {image: $A}}", ".env": b"\xef\xbb\xbfA=\xe9"})
-    assert project.model["services"]["a"]["image"] == "é"
+def test_a_legacy_encoding_is_not_guessed():
+    with pytest.raises(ComposeError, match=r"^\.env:2: not UTF-8: byte 0xe9 .*save the file as UTF-8"):
+        load_bytes({"compose.yaml": b"services: {a: {image: $A}}", ".env": b"\xef\xbb\xbf\nA=\xe9"})
 
 
 def test_utf16_that_was_appended_to_an_env_file_does_not_become_part_of_a_value():
     files = {"compose.yaml": b"services: {}", ".env": b"A=1\nB=2" + "C=3".encode("utf-16-le")}
-    with pytest.raises(ComposeError, match=r"^\.env:2: this line has a NUL character"):
+    with pytest.raises(ComposeError, match=r"^\.env:2: not text, or it mixes encodings"):
         load_bytes(files)
 
 

@@ -70,9 +70,7 @@ def test_a_name_matches_as_in_a_shell(scratch, parts, name):
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize(
-    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "cp1252"]
-)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("name", [".dockerignore", ".gitignore"])
 def test_files_of_any_editor(tmp_path, name, encoding, end):
     texts = {name: "key\n# Schlüssel\nother\n", "Procfile": "web: run it\n# für alle\n"}
@@ -88,6 +86,7 @@ def test_files_of_any_editor(tmp_path, name, encoding, end):
         (b"a\r\n" + "key\r\n".encode("utf-16-le"), "mixes encodings"),
         ("a\r\n".encode("utf-16") + b"keys\r\n", "mixes encodings"),
         ("a\nschlüssel".encode("cp1252"), "line 2: not UTF-8"),
+        ("a\n# Schlüssel".encode("cp1252"), "line 2: not UTF-8"),
         (None, "link to gone"),
     ],
 )

@@ -33,6 +33,9 @@ def test_every_encoding_decodes_to_the_same_text(data):
     [
         (MANIFEST.encode("latin-1", "replace"), 4, "not UTF-8: byte 0xf6 at offset"),
         (("a: b\n" * 3).encode("utf-16") + b"a", 4, "not UTF-16: byte 0x61 at offset 32"),
+        ("a: b\n".encode("utf-16") + b"c: de\n", 2, "mixes encodings"),
+        (b"a: b\n" + "c: d\n".encode("utf-16-le"), 2, "mixes encodings"),
+        ("世界: a\n".encode("utf-16-le"), 1, "not text"),
     ],
 )
 def test_an_unknown_encoding_is_refused_with_its_line(data, line, said):
