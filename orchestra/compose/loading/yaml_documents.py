@@ -1,13 +1,15 @@
 """Parses the YAML of a Compose file into trees of nodes.
 
-It uses the tree builder of manifests, which expands aliases and merge keys within limits. What differs from
-manifests is the meaning of unquoted scalars, and two tags. `!reset` removes the value that an earlier file
-gave a key, and `!override` replaces that value instead of being merged with it.
+It is a dialect for the reader of manifests, which expands aliases and merge keys within limits. What differs
+is the meaning of unquoted scalars, and two tags. `!reset` removes the value that an earlier file gave a key,
+and `!override` replaces that value instead of being merged with it.
 """
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TypeAlias
+from itertools import islice
+from typing import Any, TypeAlias
 
 import yaml
 
@@ -16,21 +18,18 @@ from orchestra.compose.loading.nodes import Node, Scalar
 from orchestra.compose.loading.scalars import resolve_unquoted
 from orchestra.compose.project import KeyPath, Location
 from orchestra.objects.syntax import invisible
-from orchestra.objects.syntax.tree import Budget, Document, TreeBuilder, TreeNode, Unreadable
-from orchestra.objects.syntax.yaml_errors import explain
+from orchestra.objects.syntax.tree import Budget, Document, TreeNode, Unreadable
 from orchestra.objects.syntax.yaml_reader import (
-    LOADER,
-    check_characters,
-    check_first_line,
-    without_harmless_tabs,
+    NON_STRING_TAGS,
+    STANDARD_TAG,
+    Dialect,
+    read_yaml,
 )
 
 _RESET = "!reset"
 _OVERRIDE = "!override"
-_STANDARD_TAG = "tag:yaml.org,2002:"
-_NON_STRING_TAGS = tuple(_STANDARD_TAG + name for name in ("int", "float", "bool", "null", "timestamp"))
+_NON_STRING_TAGS = (*NON_STRING_TAGS, STANDARD_TAG + "timestamp")
 _ANCHOR_CHARACTER = re.compile(r"(?![:,\[\]{}])[!-~]")
-_SURROGATE = re.compile("[\ud800-\udfff]")
 # Parsing already counts against the limit on values, so that a huge file is refused early. This many of the
 # parser's events count as one value.
 _EVENTS_PER_VALUE = 4
@@ -62,79 +61,56 @@ class _WideAnchorLoader(yaml.SafeLoader):
         return token_class(name, start, self.get_mark())
 
 
-def parse_documents(context: LoadContext, text: str, file: str) -> list[ComposeDocument]:
-    """Returns the documents of a text, without empty ones. `file` is its name for messages."""
-    text = without_harmless_tabs(text)
-    try:
-        check_characters(text)
-        check_first_line(text, 0)
+class _ComposeDialect(Dialect):
+    def __init__(self, context: LoadContext, file: str) -> None:
+        self._context = context
+        self._file = file
+
+    def events(self, text: str, line_offset: int) -> Iterator[Any]:
+        for number, event in enumerate(self._events_with_wide_anchors(text, line_offset)):
+            if number % _EVENTS_PER_VALUE == 0:
+                location = Location(self._file, line_offset + event.start_mark.line + 1)
+                self._context.count_against_limits(location, values=1)
+            yield event
+
+    def _events_with_wide_anchors(self, text: str, line_offset: int) -> Iterator[Any]:
+        count = 0
         try:
-            documents = _parse(context, text, file, LOADER)
+            for event in super().events(text, line_offset):
+                count += 1
+                yield event
         except yaml.MarkedYAMLError as problem:
             if problem.context not in ("while scanning an alias", "while scanning an anchor"):
                 raise
-            documents = _parse(context, text, file, _WideAnchorLoader)
-    except Unreadable as problem:
-        context.fail(Location(file, problem.line), problem.message)
-    except yaml.MarkedYAMLError as problem:
-        explained = explain(problem, text, 0)
-        context.fail(Location(file, explained.line), explained.message)
-    except (yaml.YAMLError, ValueError, OverflowError) as problem:
-        # PyYAML raises the last two for an escape that is no character.
-        context.fail(Location(file), f"not YAML: {str(problem).splitlines()[0]}")
+            yield from islice(yaml.parse(text, Loader=_WideAnchorLoader), count, None)
+
+    def key(self, event: yaml.ScalarEvent, line: int) -> str:
+        key = self.value(event, line)
+        if type(key) is not str:
+            raise Unreadable(line, f'a key must be a string: write "{event.value}" in quotes')
+        return key
+
+    def value(self, event: yaml.ScalarEvent, line: int) -> Scalar:
+        is_unquoted = event.implicit[0]
+        if is_unquoted and (character := invisible.around_value(event.value)):
+            self._context.warn(Location(self._file, line), invisible.error_message(character))
+        if event.tag == STANDARD_TAG + "binary":
+            raise Unreadable(line, "the tag !!binary is not supported: write the text itself")
+        return resolve_unquoted(event.value) if is_unquoted or event.tag in _NON_STRING_TAGS else event.value
+
+    def check_collection(self, tag: str | None, line: int) -> None:
+        """Allows any tag. `_convert_document` warns of unknown ones, with their paths."""
+
+
+def parse_documents(context: LoadContext, text: str, file: str) -> list[ComposeDocument]:
+    """Returns the documents of a text, without empty ones. `file` is its name for messages."""
+    documents = read_yaml(text, Budget(), _ComposeDialect(context, file))
     return [_convert_document(context, document, file) for document in documents]
 
 
-def _parse(context: LoadContext, text: str, file: str, loader: type[yaml.SafeLoader]) -> list[Document]:
-    documents = []
-    budget = Budget()
-    builder = TreeBuilder(budget)
-    for number, event in enumerate(yaml.parse(text, Loader=loader)):
-        line = event.start_mark.line + 1 if event.start_mark else 0
-        if number % _EVENTS_PER_VALUE == 0:
-            context.count_against_limits(Location(file, line), values=1)
-        if isinstance(event, yaml.ScalarEvent):
-            _add_scalar(context, builder, event, Location(file, line))
-        elif isinstance(event, yaml.CollectionStartEvent):
-            is_mapping = isinstance(event, yaml.MappingStartEvent)
-            builder.start(line, mapping=is_mapping, anchor=event.anchor or "", tag=event.tag or "")
-        elif isinstance(event, yaml.CollectionEndEvent):
-            builder.end()
-        elif isinstance(event, yaml.AliasEvent):
-            builder.alias(event.anchor or "", line)
-        elif isinstance(event, yaml.DocumentEndEvent):
-            document = builder.document()
-            if document is not None:
-                documents.append(document)
-            builder = TreeBuilder(budget)
-    return documents
-
-
-def _add_scalar(context: LoadContext, builder: TreeBuilder, event: yaml.ScalarEvent, where: Location) -> None:
-    # libyaml rejects such an escape itself, but PyYAML's own parser does not.
-    if not event.value.isascii() and _SURROGATE.search(event.value):
-        raise Unreadable(
-            where.line, r"an escape from \ud800 to \udfff is no character: write the character itself"
-        )
-    # `implicit[0]` is true if the scalar has neither quotes nor a tag.
-    is_unquoted = event.implicit[0]
-    value: Scalar = event.value
-    if is_unquoted or event.tag in _NON_STRING_TAGS:
-        value = resolve_unquoted(event.value)
-    character = invisible.around_value(event.value) if is_unquoted else ""
-    if character:
-        context.warn(where, invisible.error_message(character))
-    if event.tag == _STANDARD_TAG + "binary":
-        raise Unreadable(where.line, "the tag !!binary is not supported: write the text itself")
-    if not builder.wants_key():
-        builder.scalar(value, where.line, anchor=event.anchor or "", tag=event.tag or "")
-    elif type(value) is str:
-        builder.key(value, where.line, plain=is_unquoted)
-    else:
-        raise Unreadable(where.line, f'a key must be a string: write "{event.value}" in quotes')
-
-
 def _convert_document(context: LoadContext, document: Document, file: str) -> ComposeDocument:
+    if document.root is None:
+        context.fail(Location(file, document.problems[-1].line), document.problems[-1].message)
     for problem in document.problems:
         context.error(Location(file, problem.line), problem.message, problem.path[:-1])
     resets: Resets = {}
@@ -143,7 +119,7 @@ def _convert_document(context: LoadContext, document: Document, file: str) -> Co
         location = Location(file, line)
         text_length = len(tree.value) if isinstance(tree.value, str) else sum(map(len, tree.members))
         context.count_against_limits(location, values=1, characters=text_length)
-        if tree.tag not in ("", "!", _RESET, _OVERRIDE) and not tree.tag.startswith(_STANDARD_TAG):
+        if tree.tag not in ("", "!", _RESET, _OVERRIDE) and not tree.tag.startswith(STANDARD_TAG):
             message = f'"{tree.tag}" is a YAML tag, and is ignored: a text that begins with "!" needs quotes'
             context.warn(location, message, path)
         if isinstance(tree.value, list):
@@ -160,7 +136,6 @@ def _convert_document(context: LoadContext, document: Document, file: str) -> Co
                 members[key] = convert(member, tree.keys[key], (*path, key))
         return Node(members, location)
 
-    assert document.root is not None
     root = convert(document.root, document.root.line, ())
     if not root.is_mapping:
         context.fail(root.location, 'a Compose file must be a mapping, with a key such as "services"')

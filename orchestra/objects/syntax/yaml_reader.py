@@ -1,9 +1,8 @@
-"""Parses YAML manifests into trees in which every value has its line number.
+"""Parses YAML into trees in which every value has its line number.
 
-Unquoted scalars have the same meaning as for kubectl (sigs.k8s.io/yaml): `yes`, `no`, `on` and `off` are
-booleans, `0777` is octal, and a date stays a string. The trees are built from PyYAML's parser events, because
-events have line numbers, and because an oversized document can then be rejected before it fills the memory. A
-document that cannot be parsed to its end is still yielded, with its errors and without a tree.
+The trees are built from PyYAML's parser events, because events have line numbers, and because an oversized
+document can then be rejected before it fills the memory. A document that cannot be parsed to its end is still
+yielded, with its errors and without a tree. A `Dialect` decides what scalars and tags mean.
 """
 
 import re
@@ -31,33 +30,69 @@ _WORDS: dict[str, bool | None] = {
     **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON", "true", "True", "TRUE"), True),
     **dict.fromkeys(("n", "N", "no", "No", "NO", "off", "Off", "OFF", "false", "False", "FALSE"), False),
 }
-_TAG = "tag:yaml.org,2002:"
+STANDARD_TAG = "tag:yaml.org,2002:"
 # A scalar with one of these tags is converted like an unquoted one: `!!int "5"` is the number 5.
-_NON_STRING_TAGS = tuple(_TAG + name for name in ("int", "float", "bool", "null"))
+NON_STRING_TAGS = tuple(STANDARD_TAG + name for name in ("int", "float", "bool", "null"))
 # Characters that YAML allows only as escapes.
 _CONTROL = re.compile("[^\t\n\r\x20-\x7e\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_SURROGATE = re.compile("[\ud800-\udfff]")
 # Tabs on blank lines and before comments, which editors leave behind. Removing them is safe, because no line
 # of a block scalar can begin with a tab.
 _HARMLESS_TAB = re.compile(r"^\t[ \t]*+(?=#|$)", re.MULTILINE)
 _TAB_AFTER_MARKER = re.compile(r"^(---|\.\.\.)[ \t]++", re.MULTILINE)
 
 
-def read_yaml(text: str, budget: Budget) -> Iterator[Document]:
+class Dialect:
+    """The YAML of manifests, as kubectl reads it. A subclass can give scalars and tags another meaning.
+
+    Unquoted, `yes`, `no`, `on` and `off` are booleans, `0777` is octal, and a date stays a string. The
+    methods raise Unreadable for what the dialect does not allow. In a scalar's event, `implicit[0]` is true
+    if it has neither quotes nor a tag.
+    """
+
+    def events(self, text: str, line_offset: int) -> Iterator[Any]:
+        """Returns the parser's events for a part of the file, which follows `line_offset` lines."""
+        events: Iterator[Any] = yaml.parse(text, Loader=LOADER)
+        return events
+
+    def key(self, event: yaml.ScalarEvent, line: int) -> str:
+        if event.anchor:
+            raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
+        if event.implicit[0]:
+            _check_visible(invisible.first_anywhere(event.value), line)
+        return event.value
+
+    def value(self, event: yaml.ScalarEvent, line: int) -> Any:
+        if event.implicit[0]:
+            _check_visible(invisible.around_value(event.value), line)
+            return plain_value(event.value)
+        _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
+        return plain_value(event.value) if event.tag in NON_STRING_TAGS else event.value
+
+    def check_collection(self, tag: str | None, line: int) -> None:
+        """Checks the tag of a mapping or list."""
+        _check_tag(tag, ("map", "seq"), line)
+
+
+_MANIFESTS = Dialect()
+
+
+def read_yaml(text: str, budget: Budget, dialect: Dialect = _MANIFESTS) -> Iterator[Document]:
     """Yields every document of a YAML stream. A document with a syntax error does not affect later ones."""
     try:
-        check_characters(text)
+        _check_characters(text)
     except Unreadable as problem:
         yield unreadable_document(problem)
         return
     for line_offset, chunk in _chunks(without_harmless_tabs(text)):
         if chunk and not chunk.isspace():
             budget.next_document()
-            yield from _read_chunk(chunk, line_offset, budget)
+            yield from _read_chunk(chunk, line_offset, budget, dialect)
         if budget.is_used_up:
             break
 
 
-def check_characters(text: str) -> None:
+def _check_characters(text: str) -> None:
     """Raises Unreadable if the text has a control character, which YAML allows only as an escape."""
     control = _CONTROL.search(text)
     if control is not None:
@@ -85,13 +120,13 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     yield line, text[start:]
 
 
-def _read_chunk(text: str, line_offset: int, budget: Budget) -> Iterator[Document]:
+def _read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) -> Iterator[Document]:
     builder = TreeBuilder(budget)
     try:
-        check_first_line(text, line_offset)
-        for event in yaml.parse(text, Loader=LOADER):
+        _check_first_line(text, line_offset)
+        for event in dialect.events(text, line_offset):
             if not isinstance(event, yaml.DocumentEndEvent):
-                _feed(builder, event, line_offset)
+                _feed(builder, dialect, event, line_offset)
                 continue
             document = builder.document()
             if document is not None:
@@ -102,12 +137,13 @@ def _read_chunk(text: str, line_offset: int, budget: Budget) -> Iterator[Documen
     except yaml.MarkedYAMLError as problem:
         error_for_user = explain(problem, text, line_offset)
         yield builder.unfinished_document(error_for_user)
-    except yaml.YAMLError as problem:
+    except (yaml.YAMLError, ValueError, OverflowError) as problem:
+        # PyYAML's own parser raises the last two for an escape that is no character.
         message = f"not YAML: {str(problem).splitlines()[0]}"
         yield builder.unfinished_document(Unreadable(line_offset + 1, message))
 
 
-def check_first_line(text: str, line_offset: int) -> None:
+def _check_first_line(text: str, line_offset: int) -> None:
     """Raises Unreadable if the text begins with a C-style comment or a Markdown code fence.
 
     YAML would read such a text as one string.
@@ -118,37 +154,29 @@ def check_first_line(text: str, line_offset: int) -> None:
         raise Unreadable(line_offset + blank_lines + 1, f"not YAML: {message}")
 
 
-def _feed(builder: TreeBuilder, event: Any, line_offset: int) -> None:
+def _feed(builder: TreeBuilder, dialect: Dialect, event: Any, line_offset: int) -> None:
     """Passes one event of PyYAML's parser to the builder."""
     line = event.start_mark.line + 1 + line_offset
     if isinstance(event, yaml.ScalarEvent):
-        _scalar(builder, event, line)
-    elif isinstance(event, yaml.MappingStartEvent | yaml.SequenceStartEvent):
-        _check_tag(event.tag, ("map", "seq"), line)
+        # libyaml rejects such an escape itself, but PyYAML's own parser does not.
+        if not event.value.isascii() and _SURROGATE.search(event.value):
+            raise Unreadable(
+                line, r"an escape from \ud800 to \udfff is no character: write the character itself"
+            )
+        if builder.wants_key():
+            builder.key(dialect.key(event, line), line, plain=event.implicit[0])
+            return
+        text = event.value if event.implicit[0] or event.tag in NON_STRING_TAGS else ""
+        value = dialect.value(event, line)
+        builder.scalar(value, line, text=text, anchor=event.anchor or "", tag=event.tag or "")
+    elif isinstance(event, yaml.CollectionStartEvent):
+        dialect.check_collection(event.tag, line)
         is_mapping = isinstance(event, yaml.MappingStartEvent)
-        builder.start(line, mapping=is_mapping, anchor=event.anchor or "")
-    elif isinstance(event, yaml.MappingEndEvent | yaml.SequenceEndEvent):
+        builder.start(line, mapping=is_mapping, anchor=event.anchor or "", tag=event.tag or "")
+    elif isinstance(event, yaml.CollectionEndEvent):
         builder.end()
     elif isinstance(event, yaml.AliasEvent):
         builder.alias(event.anchor or "", line)
-
-
-def _scalar(builder: TreeBuilder, event: Any, line: int) -> None:
-    # In PyYAML's scalar events, `implicit[0]` is true if the scalar has neither quotes nor a tag.
-    if builder.wants_key():
-        if event.anchor:
-            raise Unreadable(line, f'anchor "&{event.anchor}" on a key: anchor a value instead')
-        _check_visible(invisible.first_anywhere(event.value) if event.implicit[0] else "", line)
-        builder.key(event.value, line, plain=event.implicit[0])
-        return
-    _check_tag(event.tag, ("str", "int", "float", "bool", "null"), line)
-    anchor = event.anchor or ""
-    needs_conversion = event.implicit[0] or event.tag in _NON_STRING_TAGS
-    if needs_conversion:
-        _check_visible(invisible.around_value(event.value) if event.implicit[0] else "", line)
-        builder.scalar(plain_value(event.value), line, text=event.value, anchor=anchor)
-    else:
-        builder.scalar(event.value, line, anchor=anchor)
 
 
 def _check_visible(character: str, line: int) -> None:
@@ -158,9 +186,9 @@ def _check_visible(character: str, line: int) -> None:
 
 
 def _check_tag(tag: str | None, allowed: tuple[str, ...], line: int) -> None:
-    if tag is None or tag == "!" or (tag.startswith(_TAG) and tag[len(_TAG) :] in allowed):
+    if tag is None or tag == "!" or (tag.startswith(STANDARD_TAG) and tag[len(STANDARD_TAG) :] in allowed):
         return
-    shown = tag.replace(_TAG, "!!")[:64]
+    shown = tag.replace(STANDARD_TAG, "!!")[:64]
     raise Unreadable(line, f"tag {shown} is not supported: leave it out")
 
 

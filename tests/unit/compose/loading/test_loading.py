@@ -225,6 +225,13 @@ def test_utf16_that_was_appended_to_an_env_file_does_not_become_part_of_a_value(
         load_bytes(files)
 
 
+def test_an_unusual_anchor_in_a_later_document_keeps_the_values_before_it_and_the_lines():
+    text = "services: {a: {image: a}}\n---\nx-a: [1, 2]\nx-b: &b.c d\nservices: {a: {user: *b.c}}\n"
+    model = load_bytes({"compose.yaml": text.encode()}).model
+    assert (model["x-a"], model["services"]["a"]["user"]) == ([1, 2], "d")
+    assert refusal(single(text + "x-c: *e.f")).startswith('compose.yaml:6: alias "*e.f"')
+
+
 def test_an_escape_that_is_no_character_is_refused_by_the_parser_for_unusual_anchors_too():
     assert refusal(single('x-a: &a.b 1\nx-b: "\\ud800"')).startswith("compose.yaml:2: an escape from")
 
