@@ -1,4 +1,4 @@
-"""The agent's entry point: prepares the process, locks the data directory, and runs an `Agent`.
+"""The agent's entry point: prepares the process, locks and migrates the data directory, and runs an `Agent`.
 
 If the spawner dies, a new `Agent` starts in the same process.
 """
@@ -15,10 +15,12 @@ from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system import private_paths
 from orchestra.base.system.open_files_limit import raise_open_files_limit
+from orchestra.migrations.node import FORMAT, migrate, read_format
 from orchestra_agent.agent import Agent
 from orchestra_agent.node import memory
 from orchestra_agent.node.data_dir import FILES_UMASK, locked
 from orchestra_agent.runtime.contract import RuntimeLost
+from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux.memory_pages import avoid_huge_pages
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes import node_logs
@@ -37,7 +39,7 @@ async def run_agent(
     live: supplies new settings when the configuration is reloaded.
     branches: further supervisors of this process, to list in the agent's tree.
     Raises: RuntimeFailure when this machine cannot run containers as the settings ask, OrchestraError when
-    another agent uses the data directory.
+    another agent uses the data directory, or its format is newer or cannot be migrated.
     """
     if settings.is_local:
         Dialling.loopback_source = settings.address
@@ -50,6 +52,10 @@ async def run_agent(
     avoid_huge_pages()
     memory.lower_oom_score()
     with locked(settings.data_dir):
+        if read_format(settings.data_dir) < FORMAT:
+            # A release that is too old to be upgraded must find its directory as it has left it.
+            await LocalRuntime.check_spawner(settings.data_dir)
+            await asyncio.to_thread(migrate, settings.data_dir)
         private_paths.record(settings.data_dir)
         if settings.node_log_dir is not None:
             # The spawner hides /var/log/pods from containers that run on the node's file system, but only if

@@ -14,6 +14,12 @@ from orchestra_agent.runtime.spawner.linux import process_tags
 from tests.waiting import until, until_blocking
 
 PATH = {"PATH": os.environ["PATH"]}
+# The spawner's request for a plain sandbox.
+OPEN_REQUEST = {
+    "pod": "p", "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
+    "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
+    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "hugetlbfs": (),
+}  # fmt: skip
 SLEEP = ["sleep", "1000"]
 
 

@@ -21,7 +21,7 @@ from orchestra_agent.runtime.spawner import defaults
 from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.linux import process_tags
-from tests.integration.machine import PATH, SLEEP, Machine, groups_named
+from tests.integration.machine import OPEN_REQUEST, PATH, SLEEP, Machine, groups_named
 from tests.needs import needs_root
 from tests.waiting import until
 
@@ -193,7 +193,7 @@ async def check_fork_into_group(tmp_path: Path) -> None:
     forker = Forker(process_tags.new_node_tag(), None).open()
     forker.cgroups.remove("")
     forker.cgroups = Cgroups.create(process_tags.new_node_tag(), unified_only(tmp_path), version=2)
-    sandbox = forker.open_sandbox(defaults.completed_request({"pod": "p"}, "open"))
+    sandbox = forker.open_sandbox(OPEN_REQUEST)
     log = tmp_path / "log"
     request = {
         "id": 1, "container": "p/c/1", "argv": ["cat", "/proc/self/cgroup"], "env": PATH, "cwd": "/",

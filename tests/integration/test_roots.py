@@ -36,7 +36,7 @@ config = dict(
     defaults.blank_config(), container="p/c/1", base=base, layers=[here + "/image"], scratch=here + "/data", cgroup_files=(),
     shown=("/bin", "/lib", "/lib64", "/usr"), cwd=directory, argv=["sh", "-ec", script], env={"PATH": "/bin:/usr/bin"},
 )
-shared = namespaces.make_shared(defaults.completed_request({"hostname": "p"}, "open"), namespaces.SpareNamespaces())
+shared = namespaces.make_shared({"hostname": "p", "host_names": False, "host_ipc": False, "own_network": False, "sysctls": {}}, namespaces.SpareNamespaces())
 child.run(
     config, tag=1, namespaces=shared, node=node, pod=pod, mount_namespace=-1,
     stdio=(0, 1, 2), status_fd=os.open("status", os.O_WRONLY | os.O_CREAT), begin=child.rootfs.stage,

@@ -27,7 +27,7 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import defaults
 from orchestra_agent.runtime.spawner.containers.forker import Forker
 from orchestra_agent.runtime.spawner.linux import process_tags
-from tests.integration.machine import PATH, SLEEP, Machine, exists, groups_named, open_files
+from tests.integration.machine import OPEN_REQUEST, PATH, SLEEP, Machine, exists, groups_named, open_files
 from tests.needs import needs_root
 from tests.waiting import until
 
@@ -93,7 +93,7 @@ async def test_the_spawner_kills_only_the_pods_of_an_expired_long_lease(machine:
         await machine.pod(pod)
         await machine.start(pod, ["sleep", "1000"])
     lease = LongLeaseState(kill_at_ns=1, pods=["leased", "gone"], duration_ms=300_000, witnesses=["n2", "n3"])
-    assert await machine.runtime.set_long_lease(lease)
+    await machine.runtime.set_long_lease(lease)
     found = await machine.exit()
     assert (found.container, found.signal) == ("leased/main/1", 9)
     recovered = await machine.runtime.recover()
@@ -440,7 +440,7 @@ async def test_shutdown_does_not_wait_for_the_death_notice(tmp_path: Path) -> No
     machine = Machine(runtime, tmp_path)
     await machine.pod("p")
     await machine.start("p", SLEEP)
-    assert await runtime.set_death_notice("127.0.0.1", server.sockets[0].getsockname()[1], b"x", 600.0)
+    await runtime.set_death_notice("127.0.0.1", server.sockets[0].getsockname()[1], b"x", 600.0)
     await runtime.close(stop=False)
     async with asyncio.timeout(60):
         await called.wait()
@@ -567,7 +567,7 @@ async def test_a_failed_system_call_of_a_start_leaks_no_descriptor(
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
     forker = Forker(process_tags.new_node_tag(), None).open()
-    sandbox = forker.open_sandbox(defaults.completed_request({"pod": "p"}, "open"))
+    sandbox = forker.open_sandbox(OPEN_REQUEST)
     log = str(tmp_path / "log")
     request = {"container": "p/c/1", "log": log, "log_bytes_max": 1000, "log_files_max": 2}
     monkeypatch.setattr(os, call, refused)

@@ -17,7 +17,7 @@ from orchestra_agent.runtime.contract import ContainerSpec, Exit, RuntimeFailure
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux import process_tags
-from tests.integration.machine import exists, open_files
+from tests.integration.machine import open_files
 from tests.waiting import until, until_read
 
 ISOLATIONS = ["host", "namespaces"] if os.geteuid() == 0 else ["host"]
@@ -170,26 +170,6 @@ async def test_a_newer_version_that_fails_leaves_the_older_one_running(
         await second.close(stop=True)
 
 
-async def test_a_spawner_without_device_edits_gets_no_container_that_needs_them(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    without_edits = (
-        "listing = Spawner._do_list\n"
-        "Spawner._do_list = lambda *args: {k: v for k, v in listing(*args).items() if k != 'edits'}\n"
-    )
-    newer_version(monkeypatch, tmp_path / "old", without_edits)
-    runtime = await LocalRuntime.open(tmp_path / "data", "host")
-    try:
-        await runtime.recover()
-        await start(runtime, tmp_path, "p", ["true"])
-        edits = {"devices": [], "mount_targets": ["/lib"], "hooks": [], "bundle": "", "state": {}}
-        spec = ContainerSpec("p/d/1", "p", ["true"], {}, "/", str(tmp_path / "log"), (), "", edits=edits)
-        with pytest.raises(RuntimeFailure, match=r"its devices: .* restart the machine"):
-            await runtime.start(spec)
-    finally:
-        await runtime.close(stop=True)
-
-
 async def test_a_spawner_with_more_than_1024_descriptors_is_upgraded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -235,23 +215,6 @@ def may_lower_its_score() -> bool:
     lines = Path("/proc/self/status").read_text().splitlines()
     (capabilities,) = (int(line.split()[1], 16) for line in lines if line.startswith("CapEff"))
     return bool(capabilities >> 24 & 1)
-
-
-async def test_a_spawner_that_cannot_be_upgraded_is_ended_with_its_containers(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with monkeypatch.context() as patched:
-        newer_version(patched, tmp_path / "old", "del Spawner._do_version\n")
-        first = await LocalRuntime.open(tmp_path / "data", "host")
-    pid = await start(first, tmp_path / "data", "p", ["sleep", "1000"])
-    await first.close(stop=False)
-    second = await LocalRuntime.open(tmp_path / "data", "host")
-    try:
-        assert (await second.recover()).running == {}
-        assert not exists(pid)
-        await start(second, tmp_path / "data", "p", ["true"])
-    finally:
-        await second.close(stop=True)
 
 
 async def test_stray_signals_do_not_end_the_spawner(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.migrations.node import read_format
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter import nftables
@@ -29,8 +30,10 @@ async def stop_leftovers(data_dir: Path) -> int:
     """Stops the spawner and the containers that a killed agent left running, and removes the node's network.
 
     It also takes the node's mirrored volumes down.
-    Returns how many processes it killed. Raises: OrchestraError.
+    Returns how many processes it killed. Raises: OrchestraError, NewerFormat.
     """
+    if data_dir.is_dir():
+        read_format(data_dir)
     if any((data_dir / FAULTS_FOLDER).glob("*")):
         from orchestra_agent.faults.effects import end_faults
 

@@ -10,7 +10,6 @@ as an `Orders` message.
 """
 
 import asyncio
-import contextlib
 import ipaddress
 from collections.abc import Callable
 from pathlib import Path
@@ -158,9 +157,7 @@ class NodeStateStore:
                     self._disk.remove(self._folder / name)
                     continue
                 content = self._disk.read(self._folder / name)
-                if name == _CONFIGS:
-                    content = self._decrypt_configs(content)
-                elif name == _INGRESS:
+                if name in _MAY_BE_ENCRYPTED:
                     content = secret_encryption.decrypt(content, self._folder.parent)
                 if name.startswith(_POD_PREFIX):
                     pods[name.removeprefix(_POD_PREFIX)] = _decode_pod(name, content)
@@ -191,22 +188,6 @@ class NodeStateStore:
             None if _POLICIES in damaged else self._written.get(_POLICIES, b""),
             self._written.get(_TAKEN_PORTS, b""),
         )
-
-    def _decrypt_configs(self, stored: bytes) -> bytes:
-        """Decrypts the stored ConfigMaps and Secrets, and encrypts the file if it was still in plain text.
-
-        Raises: OSError, ValueError, DecodeError.
-        """
-        content = secret_encryption.decrypt(stored, self._folder.parent)
-        if content == stored:
-            # An agent of version 0.3.0 stored Secrets in plain text. If the disk is full, they stay in plain
-            # text until they next change.
-            with contextlib.suppress(OSError):
-                if (
-                    encrypted := secret_encryption.encrypt_if_secret(content, self._folder.parent)
-                ) != content:
-                    replace_file(self._disk, self._folder / _CONFIGS, encrypted)
-        return content
 
     def save_pod(self, pod: core.Pod, status: core.PodStatus) -> None:
         self._queue(

@@ -44,8 +44,8 @@ class AgentLeaseHost:
     async def ask_witnesses(self, witnesses: Sequence[str]) -> bool:
         return await self.network.ask_witnesses(witnesses)
 
-    async def enforce(self, state: LongLeaseState) -> bool:
-        return await self.runtime.set_long_lease(state)
+    async def enforce(self, state: LongLeaseState) -> None:
+        await self.runtime.set_long_lease(state)
 
     async def stop_pod(self, uid: str) -> None:
         if (pod := self.registry.running_pod(uid)) is not None:

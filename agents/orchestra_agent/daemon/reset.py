@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
+from orchestra.migrations.node import format_file, read_format
 from orchestra.objects.volumes import VOLUMES_FOLDER, home_of, node_of
 from orchestra.objects.volumes.mirror_readiness import claim_text, has_only_current_copy, mirrored_volumes
 from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
@@ -156,7 +157,7 @@ async def reset(data_dir: Path, print_line: Callable[[str], None], node_log_dir:
 
 
 def _remove(data_dir: Path) -> Sequence[str]:
-    """Unmounts and deletes the agent's files. Returns the paths that remain in the data directory."""
+    """Unmounts and deletes the agent's files. Returns the remaining paths that users should know of."""
     for point in _own_mounts(data_dir):
         try:
             syscalls.unmount(point)
@@ -178,7 +179,11 @@ def _remove(data_dir: Path) -> Sequence[str]:
     with contextlib.suppress(OSError):
         # Only if it is empty.
         (data_dir / VOLUMES_FOLDER).rmdir()
-    left = [str(data_dir / name) for name in os.listdir(data_dir)]
+    marker = format_file(data_dir, read_format(data_dir))
+    # The number stays as long as data of that format does.
+    if not any((data_dir / name).exists() for name in _WHY_KEPT):
+        marker.unlink(missing_ok=True)
+    left = [str(path) for path in data_dir.iterdir() if path != marker]
     if not left:
         data_dir.rmdir()
     return left

@@ -98,8 +98,7 @@ class AgentShutdown:
             return True
         await self._flush()
         # The spawner sends the death notice only if a container is running. It then keeps that RPC open until
-        # a new agent has started, to show that the node is alive. `stays_open` is false if the spawner or the
-        # master is too old for that.
+        # a new agent has started, to show that the node is alive.
         spawner_stays_connected = self.death_notice.stays_open and self._is_any_running()
         # `attended` tells the master to expect that RPC, and to treat the node as unreachable if it breaks.
         await self.session.say_goodbye(restarting_s=RESTART_SECONDS, attended=spawner_stays_connected)

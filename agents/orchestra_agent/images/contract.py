@@ -96,7 +96,7 @@ class UnpackedImage:
     config: ImageConfig
     # The size of the unpacked files.
     size_bytes: int = 0
-    # None if it is unknown, because Orchestra 0.5.0 or earlier has pulled the image. Any pull sets it.
+    # None if the image's record lacks it, so that only its registry knows. Any pull sets it.
     health_check: ImageHealthCheck | None = None
 
 

@@ -64,7 +64,7 @@ class ImageStoreLayout:
 
     @property
     def has_images_without_id_maps(self) -> bool:
-        """Whether the store has images from release 0.4.0, which did not record uid and gid maps."""
+        """Whether the store has images, but no record of their uid and gid maps."""
         return not (self.root / _ID_MAPS_FILE).exists() and any(self.records.glob("*"))
 
     def adopt_id_maps(self, maps: str) -> bool:
@@ -73,9 +73,8 @@ class ImageStoreLayout:
         The files of such images would have the wrong owners. `maps` is "" for an agent without a user
         namespace. Returns whether anything was discarded. Raises: OSError.
 
-        A store with images from release 0.4.0 is left as it is. That release unpacked all files with the
-        agent's own user as their owner. An agent that finds such images does not use the subordinate ids of
-        /etc/subuid and /etc/subgid, so the images remain usable.
+        Images without recorded maps are left as they are. All their files belong to the agent's own user. An
+        agent that finds such images does not use its subordinate ids, so the images remain usable.
         """
         file = self.root / _ID_MAPS_FILE
         if self.has_images_without_id_maps or (file.is_file() and file.read_text(errors="replace") == maps):

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.migrations.node import read_format
 from orchestra_agent.node.damaged_files import move_aside
 
 log = get_logger("agent")
@@ -42,10 +43,11 @@ FAULTS_FOLDER = "faults"
 def locked(data_dir: Path) -> Iterator[None]:
     """Creates and locks the directory. The kernel releases the lock when the process ends.
 
-    Raises: OrchestraError when another agent has the lock, or the directory cannot be created.
+    Raises: OrchestraError when another agent has the lock, or the directory cannot be created. NewerFormat.
     """
     try:
         data_dir.mkdir(mode=DATA_DIR_MODE, parents=True, exist_ok=True)
+        read_format(data_dir)
         path = data_dir / "agent.lock"
         if path.is_dir():
             move_aside(path, "it is a directory")

@@ -57,11 +57,6 @@ CLOSE_TIMEOUT_S = 120.0
 _REAP_TIMEOUT_S = 2.0
 # The exit code of a container whose program could not be run.
 _EXIT_CODE_NOT_RUN = 128
-# The values of the keys that an older spawner leaves out of a container's state. "user" is the uid, the gid
-# and the further groups, and "signalled" says whether the stop signal was sent.
-_CONTAINER_RECORD_DEFAULTS: replies.ContainerRecordOptions = {
-    "user": (), "signalled": False, "oom_killed": False, "has_view": False, "of_image": False,
-}  # fmt: skip
 
 
 class RequestTimeout(RuntimeFailure):
@@ -104,7 +99,7 @@ class SpawnerClient:
         ) -> replies.Reply: ...
         @overload
         async def call(
-            self, op: Literal["list"], **fields: Unpack[requests.ListOptions]
+            self, op: Literal["list"], **fields: Unpack[requests.ListRequest]
         ) -> replies.ListReply: ...
         @overload
         async def call(
@@ -151,7 +146,7 @@ class SpawnerClient:
         ) -> replies.Reply: ...
         @overload
         async def call(
-            self, op: Literal["stats"], **fields: Unpack[requests.StatsOptions]
+            self, op: Literal["stats"], **fields: Unpack[requests.StatsRequest]
         ) -> replies.StatsReply: ...
         @overload
         async def call(
@@ -387,14 +382,8 @@ def _failed_start(reply: replies.ProcessErrorReply) -> Exit:
     )
 
 
-def with_record_defaults(state: replies.ContainerRecord) -> replies.ContainerRecord:
-    """Returns a container's state with the keys that an older spawner leaves out."""
-    return {**_CONTAINER_RECORD_DEFAULTS, **state}
-
-
 def exit_of(state: replies.ContainerRecord) -> Exit:
     """Converts the spawner's description of a container that has ended."""
-    state = with_record_defaults(state)
     return Exit(
         state["container"],
         state["pod"],

@@ -1,7 +1,7 @@
 """The interface between the agent and the node's container runtime, like the kubelet's CRI.
 
 `local.LocalRuntime` implements `Runtime` by requests to the spawner, which outlives the agent and so may be
-of an older release.
+of the last release.
 
 - A container's name is `<pod uid>/<container>/<run>`. Each restart is a new run with a name of its own, so a
   late message about one run is never mistaken for a message about another.
@@ -250,8 +250,7 @@ class RunningContainer:
     started_ns: int
     # Whether `Runtime.signal` was called for the container.
     signalled: bool = False
-    # The ids that it has started with: uid, gid, then its other groups. A spawner of release 0.5.0 reports
-    # none.
+    # The ids that it has started with: uid, gid, then its other groups.
     user: tuple[int, ...] = ()
     # Only from `Runtime.recover`: whether it was started with `Root.view`, and whether its root is an image.
     has_view: bool = False
@@ -533,7 +532,7 @@ class Runtime(Protocol):
         ...
 
     async def process_id(self) -> int:
-        """Returns the pid of the spawner, or 0 if it is of release 0.5.0, which does not report its pid."""
+        """Returns the pid of the spawner."""
         ...
 
     def save_checkpoint(self, pod: str, checkpoint: str, recorded_exits: Sequence[str] = ()) -> None:
@@ -571,13 +570,13 @@ class Runtime(Protocol):
         """Sets when leased pods are killed, by CLOCK_BOOTTIME. That also happens while no agent runs."""
         ...
 
-    async def set_long_lease(self, state: LongLeaseState) -> bool:
-        """Replaces the long lease. Returns False if the runtime is too old to enforce it."""
+    async def set_long_lease(self, state: LongLeaseState) -> None:
+        """Replaces the long lease."""
         ...
 
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
-    ) -> bool:
+    ) -> None:
         """Sets the gRPC call by which the spawner informs a master if the agent dies while containers run.
 
         The master then waits for a new agent instead of replacing the pods.
@@ -586,7 +585,5 @@ class Runtime(Protocol):
         hold_s: how long the spawner keeps the call open. If the connection breaks before then, the master can
             tell that the spawner is gone too, because the whole machine has gone down.
         tls: the server's name, and the files of the CA bundle, the certificate and the key. Empty for no TLS.
-
-        Returns False if the spawner is of release 0.3.0, which cannot keep the call open.
         """
         ...

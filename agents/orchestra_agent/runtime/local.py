@@ -1,8 +1,7 @@
 """Implements `contract.Runtime` by requests to the node's spawner.
 
 An agent of another version upgrades the spawner in place when it connects. If that fails, the agent works
-with the older spawner, so this module supplies defaults for the keys that older replies lack. Requests and
-keys, which `spawner.protocol` documents, cannot be renamed, because older spawners use them.
+with the last release's spawner, so requests and keys, which `spawner.protocol` documents, cannot be renamed.
 
 The lease's expiry (`lease_ns`, `until_ns`) is on CLOCK_BOOTTIME, whereas a container's `started_ns` counts
 from the Unix epoch.
@@ -15,12 +14,14 @@ import contextlib
 import errno
 import math
 import os
+import shlex
 import socket
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
 from orchestra.base.log import get_logger
+from orchestra.base.versions import too_old_message
 from orchestra_agent.runtime import apparmor
 from orchestra_agent.runtime.client import (
     CLOSE_TIMEOUT_S,
@@ -28,7 +29,6 @@ from orchestra_agent.runtime.client import (
     RequestTimeout,
     SpawnerClient,
     exit_of,
-    with_record_defaults,
 )
 from orchestra_agent.runtime.connection import SpawnerConnection
 from orchestra_agent.runtime.contract import (
@@ -53,7 +53,6 @@ from orchestra_agent.runtime.contract import (
     VolumeMount,
 )
 from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers, spawner_program, start_spawner
-from orchestra_agent.runtime.listening_sockets import OwnSockets
 from orchestra_agent.runtime.spawner.linux.descriptors import close_all
 from orchestra_agent.runtime.spawner.linux.syscalls import owns_mounts
 
@@ -68,33 +67,6 @@ log = get_logger("agent.runtime")
 _START_TIMEOUT_S = 120.0
 # The timeout of a start that may copy an image's files into volumes, which can be gigabytes on an SD card.
 _POPULATING_START_TIMEOUT_S = 900.0
-_OLD_SPAWNER = "this node's spawner could not be upgraded: restart the machine"
-# The values for keys that an older spawner omits from its reply to "list":
-#   confines        whether the spawner can hide the node's files from a pod
-#   views           whether it knows `Root.view`
-#   apparmor        whether it can apply AppArmor profiles
-#   propagates      whether it understands the mount fields for Bidirectional propagation and mount options
-#   docker          whether it knows Docker options
-#   edits           whether it knows the device files and hooks of device plugins and CDI
-#   huge_pages      whether it can limit and mount huge pages
-#   subscriptions   whether it can copy a container's output to attached clients, and detach commands
-#   why_no_users    why pods cannot have user namespaces, or "" if they can
-#   read_only       why the node has no overlayfs, without which root file systems are read-only; or ""
-#   stacks_layers   whether a container's image may have several layers
-#   groups          the version of cgroups, or 0 without them
-#   groups_missing  why cgroups or some of their controllers are missing
-#   groups_lacking  the names of the missing cgroup controllers
-#   lease_ns        when the node's lease expires
-_LIST_DEFAULTS: replies.ListReplyOptions = {
-    "confines": False, "apparmor": False, "propagates": False, "why_no_users": _OLD_SPAWNER, "read_only": "",
-    "stacks_layers": False, "groups": 0, "groups_missing": "not asked for", "groups_lacking": None,
-    "lease_ns": 0, "docker": False, "edits": False, "huge_pages": False, "long_leases": False,
-    "long_lease": None, "subscriptions": False, "views": False,
-}  # fmt: skip
-# "folders" has the directory of the cgroup that contains all pods, by controller. "pid" is the spawner's.
-_STATS_DEFAULTS: replies.StatsReplyOptions = {"folders": {}, "pid": 0}
-_START_DEFAULTS: replies.UserOptions = {"user": ()}
-_DEATH_NOTICE_DEFAULTS: replies.DeathNoticeReplyOptions = {"stays": False}
 
 
 class LocalRuntime:
@@ -108,14 +80,7 @@ class LocalRuntime:
         self.stacks_layers = False
         self.unsupported = UnsupportedFeatures()
         self._cgroups = ControlGroups()
-        # Whether the spawner can hide the node's files from a confined pod.
-        self._can_confine = False
-        self._can_propagate_mounts = False
-        self._knows_docker_options = False
-        self._knows_edits = False
-        self._knows_huge_pages = False
-        self._knows_long_leases = False
-        self._knows_subscriptions = False
+        # False for a spawner of 0.7.0 that could not be upgraded.
         self._knows_views = False
         # Is called at the start of each container that needs later calls of `hide`.
         self.on_view: Callable[[], None] = lambda: None
@@ -137,20 +102,19 @@ class LocalRuntime:
         for `linger_s`, or indefinitely if that is negative. A new spawner hides the directories `hidden` from
         containers that run on the node's file system.
 
-        Raises: RuntimeFailure when the machine does not allow the requested runtime.
+        Raises: RuntimeFailure if the machine does not allow that runtime, or the spawner is too old.
         """
         data_dir.mkdir(parents=True, exist_ok=True)
         while (running := await cls.connect(data_dir)) is not None:
             try:
-                upgraded = await running._upgrade(data_dir)
+                return await running._upgrade(data_dir)
             except RuntimeLost as error:
                 # The spawner was already exiting when it accepted the connection.
                 log.warning("the spawner has just ended", why=error)
                 await running.close(stop=False)
-                continue
-            if upgraded is None:
-                break
-            return upgraded
+            except RuntimeFailure:
+                await running.close(stop=False)
+                raise
         cleared = await asyncio.to_thread(clear_leftovers, data_dir)
         if cleared:
             log.warning("killed processes that a dead spawner left", processes=cleared)
@@ -167,25 +131,36 @@ class LocalRuntime:
         connection = SpawnerFiles(data_dir).connect()
         return None if connection is None else cls(SpawnerClient(SpawnerConnection(connection)))
 
-    async def _upgrade(self, data_dir: Path) -> LocalRuntime | None:
-        """Upgrades the spawner to this agent's version, and returns the runtime to use.
-
-        Returns None if the spawner was older than 0.3.0. It cannot be upgraded, and is ended with its
-        containers.
-        """
-        program = await asyncio.to_thread(spawner_program)
+    @classmethod
+    async def check_spawner(cls, data_dir: Path) -> None:
+        """Raises RuntimeFailure if a spawner runs that is too old to be upgraded. It changes nothing."""
+        if (running := await cls.connect(data_dir)) is None:
+            return
         try:
-            running_checksum = (await self._client.call("version"))["build"]
-        except RuntimeLost:
-            raise
-        except RuntimeFailure as error:
-            log.warning("the spawner is too old to be upgraded: its containers are restarted", why=error)
-            await self.close(stop=True)
-            return None
+            # A spawner that is exiting leaves nothing to upgrade.
+            with contextlib.suppress(RuntimeLost):
+                await running._refuse_if_too_old(data_dir)
+        finally:
+            await running.close(stop=False)
+
+    async def _refuse_if_too_old(self, data_dir: Path) -> None:
+        reply = await self._client.call("list", agent="", try_users=False)
+        close_all(reply["given"])
+        # A spawner does not tell its release, but 0.7.0 has introduced this key.
+        if "long_leases" not in reply:
+            refusal = too_old_message("the spawner of this node's pods")
+            raise RuntimeFailure(
+                f"{refusal}. To stop the pods and keep their volumes, restart the machine, or run "
+                f"`orchestra agent --reset --data-dir {shlex.quote(str(data_dir))}` and join again"
+            )
+
+    async def _upgrade(self, data_dir: Path) -> LocalRuntime:
+        """Upgrades the spawner to this agent's version, and returns the runtime to use."""
+        program = await asyncio.to_thread(spawner_program)
         # The command line ends with a checksum of the spawner's code.
-        new_checksum = program[-1]
-        if running_checksum == new_checksum:
+        if (await self._client.call("version"))["build"] == program[-1]:
             return self
+        await self._refuse_if_too_old(data_dir)
         try:
             # "renew" makes the spawner execute `program` in place of itself.
             await self._client.call("renew", program=program)
@@ -235,8 +210,6 @@ class LocalRuntime:
         why_unsupported = self.unsupported.user_namespaces
         if spec.user_ids and why_unsupported:
             raise RuntimeFailure(f"cannot make a user namespace for hostUsers: false: {why_unsupported}")
-        if spec.limits.huge_pages and not self._knows_huge_pages:
-            raise RuntimeFailure(f"cannot provide huge pages: {_OLD_SPAWNER}")
         await self._client.call(
             "open",
             pod=spec.pod,
@@ -258,7 +231,7 @@ class LocalRuntime:
         )
 
     async def guard_ports(self, pod: str, admissions: Sequence[request_parts.Admission]) -> None:
-        # A spawner that could not be upgraded refuses the request, so the pod waits.
+        # A spawner of 0.7.0 that could not be upgraded refuses the request, so the pod waits.
         await self._client.call("guard_ports", pod=pod, admissions=admissions)
 
     async def network_namespace(self, pod: str) -> int:
@@ -273,18 +246,16 @@ class LocalRuntime:
         await self._client.call("close", timeout_s=CLOSE_TIMEOUT_S, pod=pod)
 
     async def start(self, spec: ContainerSpec) -> RunningContainer:
-        if spec.security is not None and spec.security.confined and not self._can_confine:
+        if spec.security is not None and spec.security.confined and self._isolation != "namespaces":
             raise RuntimeFailure(
-                "this node cannot keep its files from a pod under Pod Security: its spawner has no "
-                "namespaces, or could not be upgraded"
+                "this node cannot keep its files from a pod under Pod Security: its spawner has no namespaces"
             )
-        if spec.docker is not None and not self._knows_docker_options:
-            raise RuntimeFailure(f"cannot apply Docker options: {_OLD_SPAWNER}")
-        if spec.edits is not None and not self._knows_edits:
-            raise RuntimeFailure(f"cannot give the container its devices: {_OLD_SPAWNER}")
         view = spec.root.view
         if view is not None and (view["private"] or view["sockets"]) and not self._knows_views:
-            raise RuntimeFailure(f"cannot hide the node's private files: {_OLD_SPAWNER}")
+            raise RuntimeFailure(
+                "cannot hide the node's private files: this node's spawner could not be upgraded: "
+                "restart the machine"
+            )
         if view is not None:
             self.on_view()
         populates = spec.docker is not None and spec.docker["populate"]
@@ -308,7 +279,7 @@ class LocalRuntime:
                 tty=spec.tty,
                 hold_s=spec.hold_s,
                 log_surplus_s=spec.log_surplus_s,
-                mounts=[self._mount_row(mount) for mount in spec.mounts],
+                mounts=[_mount_row(mount) for mount in spec.mounts],
                 agent=self._agent_proc,
                 beside=spec.target,
                 base=spec.root.base,
@@ -324,19 +295,7 @@ class LocalRuntime:
             # The container may still start, and this agent would not know of it.
             self._client.post("kill", container=spec.container)
             raise
-        reply = {**_START_DEFAULTS, **reply}
         return RunningContainer(reply["pid"], reply["started_ns"], user=tuple(reply["user"]))
-
-    def _mount_row(self, mount: VolumeMount) -> request_parts.MountRow:
-        """Encodes a mount for a request. A spawner that could not be upgraded knows only the first fields."""
-        row = (mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host)
-        if self._can_propagate_mounts:
-            return (*row, mount.kind, mount.is_bidirectional, mount.is_recursive, mount.options)
-        if mount.is_bidirectional or mount.options:
-            raise RuntimeFailure(
-                f"this node cannot mount {mount.target} that way: its spawner could not be upgraded"
-            )
-        return row
 
     async def hide(self, private: Mapping[str, int], sockets: Mapping[str, int]) -> None:
         """Hides the paths that are new since a container's start from it: see `ViewSettings`."""
@@ -367,8 +326,7 @@ class LocalRuntime:
 
     async def _spawner_details(self) -> replies.StatsReply:
         # No pod has the name "-", so nothing is measured.
-        reply = await self._client.call("stats", pod="-", pods_only=True)
-        return {**_STATS_DEFAULTS, **reply}
+        return await self._client.call("stats", pod="-", pods_only=True)
 
     # -- commands and streams --------------------------------------------------------------------
 
@@ -410,8 +368,6 @@ class LocalRuntime:
     async def exec_detached(
         self, container: str, argv: Sequence[str], settings: CommandSettings | None = None
     ) -> None:
-        if not self._knows_subscriptions:
-            raise RuntimeFailure(f"cannot detach a command: {_OLD_SPAWNER}")
         await self._client.call(
             "execute",
             container=container,
@@ -429,8 +385,6 @@ class LocalRuntime:
         return fds[0] if fds else -1
 
     async def subscribe(self, container: str, *, closes_stdin: bool) -> OutputSubscription | None:
-        if not self._knows_subscriptions:
-            raise RuntimeFailure(f"cannot attach: {_OLD_SPAWNER}")
         try:
             reply = await self._client.call("subscribe", container=container, closes_stdin=closes_stdin)
         except RuntimeFailure as error:
@@ -457,20 +411,10 @@ class LocalRuntime:
     async def recover(self) -> RecoveredState:
         # `try_users` makes the spawner test whether pods can have user namespaces.
         reply = await self._client.call("list", agent=self._agent_proc, try_users=True)
-        reply = {**_LIST_DEFAULTS, **reply}
-        self._can_propagate_mounts = reply["propagates"]
-        self._knows_docker_options = reply["docker"]
-        self._knows_edits = reply["edits"]
-        self._knows_long_leases = reply["long_leases"]
-        self._knows_huge_pages = reply["huge_pages"]
-        self._knows_subscriptions = reply["subscriptions"]
-        self._knows_views = reply["views"]
+        self._knows_views = "views" in reply
         self._isolation = "namespaces" if reply["isolated"] else "host"
-        self._can_confine = reply["confines"]
         self.stacks_layers = reply["stacks_layers"]
         why_no_apparmor = await asyncio.to_thread(apparmor.load_default)
-        if not why_no_apparmor and not reply["apparmor"]:
-            why_no_apparmor = _OLD_SPAWNER
         self.unsupported = UnsupportedFeatures(
             apparmor=why_no_apparmor, user_namespaces=reply["why_no_users"]
         )
@@ -479,16 +423,14 @@ class LocalRuntime:
                 "no overlayfs: containers without an image can only write to volumes, /tmp and /run",
                 why=reply["read_only"],
             )
-        missing_controllers = reply["groups_lacking"]
-        if missing_controllers is None:
-            # An older spawner does not report which controllers are missing.
-            missing_controllers = () if reply["groups"] else ("memory", "cpu", "pids")
-        self._cgroups = ControlGroups(reply["groups"], reply["groups_missing"], tuple(missing_controllers))
+        self._cgroups = ControlGroups(
+            reply["groups"], reply["groups_missing"], tuple(reply["groups_lacking"])
+        )
         close_all(self._root_fds)
         self._root_fds = reply["given"]
         running: dict[str, RunningContainer] = {}
         exits: list[Exit] = []
-        for state in map(with_record_defaults, reply["containers"]):
+        for state in reply["containers"]:
             if state["ended"]:
                 exits.append(exit_of(state))
             else:
@@ -497,8 +439,8 @@ class LocalRuntime:
                     state["started_ns"],
                     state["signalled"],
                     tuple(state["user"]),
-                    state["has_view"],
-                    state["of_image"],
+                    has_view=self._knows_views and state["has_view"],
+                    of_image=self._knows_views and state["of_image"],
                 )
         pods = frozenset(reply["pods"])
         long_lease = LongLeaseState(**reply["long_lease"]) if reply["long_lease"] else None
@@ -527,22 +469,15 @@ class LocalRuntime:
         """Lets the containers outlive this agent for `seconds` more than `linger_s`."""
         await self._client.call("expect_absence", seconds=seconds)
 
-    async def set_long_lease(self, state: LongLeaseState) -> bool:
-        if self._knows_long_leases:
-            await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))
-        return self._knows_long_leases
+    async def set_long_lease(self, state: LongLeaseState) -> None:
+        await self._client.call("long_lease", lease=cast("requests.LongLease", state._asdict()))
 
     async def set_death_notice(
         self, host: str, port: int, call: bytes, hold_s: float, tls: Sequence[str] = ()
-    ) -> bool:
-        """In the spawner's protocol, this request is named "bequeath", the call "words", and the result
-        "stays".
-        """
-        reply = await self._client.call(
+    ) -> None:
+        await self._client.call(
             "bequeath", host=host, port=port, words=call.decode("latin-1"), stays_s=hold_s, tls=list(tls)
         )
-        reply = {**_DEATH_NOTICE_DEFAULTS, **reply}
-        return reply["stays"]
 
     async def listen(self, host: str, port: int) -> socket.socket:
         """Returns a listening socket that the spawner holds too, so that it outlives the agent."""
@@ -551,11 +486,7 @@ class LocalRuntime:
         except RuntimeLost as error:
             raise ConnectionResetError(str(error)) from None
         except RuntimeFailure as error:
-            if error.errno:
-                raise OSError(error.errno, os.strerror(error.errno)) from None
-            # A spawner that could not be upgraded does not know this request. `OwnSockets` listens in this
-            # process instead, and its socket closes when the agent exits.
-            return await OwnSockets().listen(host, port)
+            raise OSError(error.errno, os.strerror(error.errno) if error.errno else str(error)) from None
         return socket.socket(fileno=reply["given"][0])
 
     async def dns_sockets(self, host: str) -> tuple[socket.socket, socket.socket]:
@@ -575,6 +506,13 @@ class LocalRuntime:
         """Makes the spawner close its sockets from `listen`, except those at these hosts and ports."""
         with contextlib.suppress(RuntimeFailure):
             await self._client.call("keep_listening", places=list(places))
+
+
+def _mount_row(mount: VolumeMount) -> request_parts.MountRow:
+    return (
+        mount.source, mount.target, mount.read_only, mount.volume, mount.follows_host, mount.kind,
+        mount.is_bidirectional, mount.is_recursive, mount.options,
+    )  # fmt: skip
 
 
 def _overrides(settings: CommandSettings | None) -> requests.CommandOverrides | None:

@@ -99,8 +99,7 @@ def _is_pending(node: core.Node, condition: core.NodeCondition, data_dir: Path |
     """
     message_text = condition.message
     if condition.type == POD_NETWORK and USER_LABEL in node.metadata.labels and NO_RANGE not in message_text:
-        # This message means: images that Orchestra 0.4.0 unpacked keep the node from using subordinate ids,
-        # because that release did not record their uid and gid maps. It is outdated if those images are gone.
+        # Images without recorded uid and gid maps keep the node from using subordinate ids, while they exist.
         if data_dir is not None and f"images {rootless.PREDATE_IDS_MESSAGE}" in message_text:
             from orchestra_agent.images.layout import ImageStoreLayout
 

@@ -127,7 +127,7 @@ class LongLease:
             return False
         return witness.session.answer_as_witness() and witness.reaches(self._node.name)
 
-    async def enforce(self, state: LongLeaseState) -> bool:
+    async def enforce(self, state: LongLeaseState) -> None:
         await asyncio.sleep(0.001)
         self._state = state
         if self._killer is not None:
@@ -135,7 +135,6 @@ class LongLease:
         if state.duration_ms:
             seconds = (state.kill_at_ns - self._node.clock.monotonic_ns()) / 1e9
             self._killer = self._node.loop.call_later(max(0, seconds), self._kill_pods)
-        return True
 
     def _kill_pods(self) -> None:
         for uid, pod in list(self._node.pods.items()):

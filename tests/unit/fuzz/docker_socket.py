@@ -42,9 +42,7 @@ def docker_socket(data):
             parameters.Filters(query, tests).accept(item)
     with suppress(BadRequest):
         documents.format_ns(parameters.time_ns(query, "until"))
-    for has_records in (True, False):
-        framer = LogFramer((STDOUT, STDERR), "", timestamps=True, tty=False)
-        framer.render(LogChunk(data=data, has_records=has_records))
+    LogFramer((STDOUT, STDERR), "", timestamps=True, tty=False).render(LogChunk(data=data))
     exposing = pb.Container(addresses=["10.0.0.1"], image={"exposed_ports": [text]})
     json.dumps(documents.container_summary(exposing, 0))
     details = details_of(core.Pod(metadata={"annotations": {DETAILS: text}}))

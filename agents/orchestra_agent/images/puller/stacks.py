@@ -32,17 +32,14 @@ class UnpackedLayer(NamedTuple):
 
 
 def read_layer(folder: Path) -> UnpackedLayer:
-    """Reads the metadata of the layer in this folder. Raises: OSError.
-
-    Metadata that Orchestra 0.4.0 wrote may lack "implied" and "with_whiteouts". They are then read as empty.
-    """
+    """Reads the metadata of the layer in this folder. Raises: OSError."""
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     return UnpackedLayer(
         folder / FILES_FOLDER,
         metadata["size_bytes"],
-        implied=frozenset(metadata.get("implied", ())),
-        with_whiteouts=frozenset(metadata.get("with_whiteouts", ())),
-        has_stand_ins=metadata.get("has_stand_ins", False),
+        implied=frozenset(metadata["implied"]),
+        with_whiteouts=frozenset(metadata["with_whiteouts"]),
+        has_stand_ins=metadata["has_stand_ins"],
     )
 
 

@@ -81,7 +81,5 @@ def unpack(chunks: Iterator[bytes], layer: ImageLayer, folder: Path, thresholds:
     if archive.digester.digest() != layer.diff_id:
         raise LayerRejected("it does not match the diff id in the image's config")
     with (folder / METADATA_FILE).open("w") as file:
-        # Only release 0.4.0 of the agent reads `is_opaque`. It requires the key, so the key is written in
-        # case the node is downgraded.
-        metadata = {"size_bytes": disk_bytes, "is_opaque": False, "has_stand_ins": tree.has_stand_ins}
+        metadata = {"size_bytes": disk_bytes, "has_stand_ins": tree.has_stand_ins}
         json.dump({**metadata, **tree.finish()}, file)

@@ -305,13 +305,11 @@ class NodeIdentity:
                 try:
                     await self._renew_on_connection(session, renew_tokens)
                 except (CallError, OSError) as error:
-                    # Masters of version 0.3.0 do not implement Renew. Wait for the next session then.
-                    if not isinstance(error, CallError) or error.code is not Code.UNIMPLEMENTED:
-                        write_log = log.debug if isinstance(error, CallError) else log.warning
-                        write_log("cannot renew the node's certificate", why=error)
-                        pause_s = backoff.next_ms() / 1000
-                        # A CallError only means that the connection has ended, as at each change of leader.
-                        self.renewal_failures += 0 if isinstance(error, CallError) else 1
+                    write_log = log.debug if isinstance(error, CallError) else log.warning
+                    write_log("cannot renew the node's certificate", why=error)
+                    pause_s = backoff.next_ms() / 1000
+                    # A CallError only means that the connection has ended, as at each change of leader.
+                    self.renewal_failures += 0 if isinstance(error, CallError) else 1
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await registration.wait_for_change(seen)

@@ -5,8 +5,7 @@ pods. The spawner has no gRPC library, so the agent encodes the call in advance,
 client sends on one HTTP/2 connection.
 
 The notice is a call of the RPC `Attend`. The spawner keeps that call open, for a limited time, until an agent
-is back. If the whole machine dies meanwhile, the master notices the lost connection. For old masters and
-spawners, the notice is instead a call of the RPC `Vouch`, which takes the same request but returns at once.
+is back. If the whole machine dies meanwhile, the master notices the lost connection.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -60,8 +59,7 @@ class DeathNoticeUpdater:
         self._request = request.SerializeToString()
         # The longest time for which the spawner keeps an Attend call open.
         self._hold_s = float(request.restart_seconds)
-        # Whether the current notice is an Attend call and not a Vouch call. When the agent shuts down, it
-        # reads this to tell the master whether to expect an Attend call.
+        # Whether the spawner has a notice that it keeps open. An agent that shuts down tells the master so.
         self.stays_open = False
 
     async def run(self) -> None:
@@ -71,25 +69,16 @@ class DeathNoticeUpdater:
         """
         registration = self._session.registration
         # The values from which the spawner's current notice was made.
-        current: tuple[str, bool, Sequence[str]] | None = None
+        current: tuple[str, Sequence[str]] | None = None
         while True:
             seen = registration.version
-            if (
-                registration.master
-                and (registration.master, registration.supports_attend, self._tls()) != current
-            ):
-                current = registration.master, registration.supports_attend, self._tls()
-                self.stays_open = registration.supports_attend and await self._set_notice(
-                    "Attend", hold_s=self._hold_s
-                )
-                if not self.stays_open:
-                    # The master or the spawner runs Orchestra 0.3, which does not know Attend.
-                    await self._set_notice("Vouch", hold_s=0.0)
+            if registration.master and (registration.master, self._tls()) != current:
+                current = registration.master, self._tls()
+                await self._set_notice(*current)
             await registration.wait_for_change(seen)
 
-    async def _set_notice(self, method: str, hold_s: float) -> bool:
-        """Gives the spawner a call of this RPC. Returns whether it will keep the call open for `hold_s`."""
-        master = self._session.registration.master
+    async def _set_notice(self, master: str, tls: Sequence[str]) -> None:
         host, _, port = master.rpartition(":")
-        call = encode_call(master, f"/{_SERVICE}/{method}", self._request)
-        return await self._runtime.set_death_notice(host.strip("[]"), int(port), call, hold_s, self._tls())
+        call = encode_call(master, f"/{_SERVICE}/Attend", self._request)
+        await self._runtime.set_death_notice(host.strip("[]"), int(port), call, self._hold_s, tls)
+        self.stays_open = self._hold_s > 0

@@ -38,8 +38,8 @@ class LeaseHost(Protocol):
     async def ask_witnesses(self, witnesses: Sequence[str]) -> bool:
         """Returns whether one of the nodes has confirmed that it misses the masters too."""
 
-    async def enforce(self, state: LongLeaseState) -> bool:
-        """Gives the state to the spawner. Returns False if that is too old to enforce it."""
+    async def enforce(self, state: LongLeaseState) -> None:
+        """Gives the state to the spawner."""
 
     async def stop_pod(self, uid: str) -> None:
         """Makes a pod fail."""
@@ -70,7 +70,6 @@ class LongLeaseHolder(Actor):
         if saved is not None:
             self._terms = wire.LongLease(duration_ms=saved.duration_ms, witnesses=saved.witnesses)
             self._expiry_ns = saved.kill_at_ns - LONG_LEASE_GRACE_NS
-        self._can_enforce = True
         self._is_given_up = False
         # `acknowledged_ns` at the last log message, so that each outage is logged once.
         self._logged_for_ns: int | None = None
@@ -156,11 +155,11 @@ class LongLeaseHolder(Actor):
             witnesses=list(self._terms.witnesses),
         )
         if state != self._enforced:
-            self._can_enforce = await self._host.enforce(state)
+            await self._host.enforce(state)
             self._enforced = state
             self._registration.notify()
         self._report()
 
     def _report(self) -> None:
         report = wire.LongLeaseReport(offer_id=self._terms.offer_id, candidates=self._host.candidates())
-        self._session.request_long_lease(report if self._can_enforce else None)
+        self._session.request_long_lease(report)

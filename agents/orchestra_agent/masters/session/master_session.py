@@ -138,7 +138,7 @@ class MasterSession:
         self.registration.lease_wanted = True
         self._requests.request_heartbeat()
 
-    def request_long_lease(self, report: wire.LongLeaseReport | None) -> None:
+    def request_long_lease(self, report: wire.LongLeaseReport) -> None:
         """Keeps renewing the long lease. A changed report is sent at once."""
         registration = self.registration
         if not registration.long_lease_wanted or report != registration.long_lease_report:
@@ -278,7 +278,7 @@ class MasterSession:
         self._connected = True
         self.stub = connection.stub
         self.registration.masters = tuple(welcome.masters)
-        self.registration.on_welcome(master, int(welcome.lease_ms), supports_attend=welcome.attends)
+        self.registration.on_welcome(master, int(welcome.lease_ms))
         self._masters.on_welcome(welcome.masters)
         self._dialer.close_retired()
         self._masters.on_session_started(master, welcome.relayed_to)

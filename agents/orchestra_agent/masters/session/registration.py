@@ -32,9 +32,6 @@ class Registration:
         self.master = ""
         # The addresses of all masters, as that master has sent them.
         self.masters: tuple[str, ...] = ()
-        # Whether that master implements the RPC `Attend`. The spawner keeps it open while no agent runs, to
-        # show that the pods still run.
-        self.supports_attend = False
         # How many sessions masters have accepted. It shows a reconnection even if `master` stays the same.
         self.sessions = 0
         # Whether the agent was refused because another agent, possibly dead, is registered under its name.
@@ -81,9 +78,8 @@ class Registration:
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
 
-    def on_welcome(self, master: str, lease_ms: int, *, supports_attend: bool = False) -> None:
+    def on_welcome(self, master: str, lease_ms: int) -> None:
         self.master = master
-        self.supports_attend = supports_attend
         self.sessions += 1
         self.taken = self.displaced = False
         self.lease_ns = lease_ms * NS_PER_MS

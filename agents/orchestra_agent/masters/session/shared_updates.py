@@ -21,12 +21,9 @@ class Bookmark:
 
     def __init__(self) -> None:
         self._value = b""
-        # Whether the next batch is the first of its session.
-        self._is_first = False
 
     def start_session(self) -> bytes:
         """Returns the bookmark to send in the session's Register message, or b"" if there is none."""
-        self._is_first = True
         return self._value
 
     def begin(self, orders: wire.Orders) -> None:
@@ -35,11 +32,8 @@ class Bookmark:
         If the session ends with the batch half applied, the node's objects match neither the old bookmark nor
         the new one.
         """
-        # The first batch of a session clears it in any case, because the master may be of an older release
-        # that sends no bookmarks. Its updates would make the stored bookmark stale.
-        if self._is_first or orders.HasField("bookmark"):
+        if orders.HasField("bookmark"):
             self._value = b""
-            self._is_first = False
 
     def end(self, orders: wire.Orders) -> None:
         """Stores the bookmark of a batch that has been applied completely."""
@@ -54,6 +48,12 @@ class SharedUpdateDecoder(Bookmark):
         super().__init__()
         # By NAMESPACE/NAME: the last encoding of each EndpointSlice, to which its next patch applies.
         self._slices: dict[str, bytes] = {}
+        # Whether the next batch is the first of its session.
+        self._is_first = False
+
+    def start_session(self) -> bytes:
+        self._is_first = True
+        return super().start_session()
 
     def unpack(self, orders: wire.Orders) -> wire.Orders:
         """Calls `begin`, and returns the batch with each Pack replaced by the updates that it contains.
@@ -64,6 +64,7 @@ class SharedUpdateDecoder(Bookmark):
         # `resumed` means that the master has accepted the bookmark, and sends only the changes since then.
         if self._is_first and not orders.resumed:
             self._slices.clear()
+        self._is_first = False
         self.begin(orders)
         if not any(order.packed for order in orders.orders):
             return orders

@@ -216,8 +216,8 @@ class NetworkLayout:
     # The node's label topology.kubernetes.io/zone.
     zone: str = ""
     # The addresses that Orchestra itself assigns to LoadBalancer Services, as comma-separated CIDRs and
-    # ranges FIRST-LAST. None if the control plane is too old to send the pool (up to version 0.5.0).
-    load_balancer_pool: str | None = None
+    # ranges FIRST-LAST.
+    load_balancer_pool: str = ""
     # The machine's own address, if `address` is its address in the mesh between sites. The clients on its LAN
     # reach the node ports there.
     local_address: Ip | None = None

@@ -21,8 +21,7 @@ class Topology:
     """The address ranges of the cluster and of its nodes, kept up to date from a master's updates."""
 
     def __init__(self) -> None:
-        # The cluster's CIDRs and DNS domain. Empty until a master has sent them. A master that still runs the
-        # old release 0.3.0 never sends them.
+        # The cluster's CIDRs and DNS domain. Empty until a master has sent them.
         self.cluster = wire.ClusterNetwork()
         # The address and ranges of each node, by the node's name.
         self.nodes: dict[str, wire.NodeNetwork] = {}
@@ -59,10 +58,9 @@ class Topology:
                 return False
             updates = self._snapshot
             self._snapshot = None
-            # A snapshot of the whole topology replaces all nodes. They are kept if it has no network updates
-            # at all, as when the master runs version 0.3.0.
-            omits_mesh = bool(updates) and not any(update.object.HasField("mesh") for update in updates)
-            if updates and not batch.resumed:
+            omits_mesh = not any(update.object.HasField("mesh") for update in updates)
+            # A snapshot of the whole topology replaces all nodes.
+            if not batch.resumed:
                 self.nodes.clear()
                 self.ready_nodes.clear()
         has_changed = False
@@ -158,7 +156,5 @@ class Topology:
                 )
             same_family = tuple(each for each in service_cidrs if each.version == node_cidr.version)
             families.append(FamilyRanges(node_cidr, cluster_cidr, same_family))
-        # The agent announces a LoadBalancer Service's address only if it is in this pool. Masters up to
-        # version 0.5.0 send no pool, and the agent then announces any address.
-        pool = self.cluster.load_balancer_pool if self.cluster.HasField("load_balancer_pool") else None
+        pool = self.cluster.load_balancer_pool
         return NetworkLayout(names, node, ip_address(address), tuple(families), assigned.zone, pool)

@@ -213,7 +213,7 @@ def _preferred_low_bytes(service: core.Service) -> int:
     try:
         return int(ip_address(service.spec.clusterIP)) & 0xFFFF
     except ValueError:
-        # The Service is headless, or the control plane runs Orchestra 0.3.0, which allocates no cluster IPs.
+        # The Service is headless.
         return zlib.crc32(f"{service.metadata.namespace}/{service.metadata.name}".encode()) & 0xFFFF
 
 

@@ -5,8 +5,8 @@ import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.objects.pods.network import HANDOVER_SECONDS, REUSE_DELAY_SECONDS
+from orchestra.aio.rpc.contract import CallError
+from orchestra.objects.pods.network import HANDOVER_SECONDS
 from orchestra.pb import agent_v1_pb2 as wire
 
 if TYPE_CHECKING:
@@ -31,10 +31,6 @@ async def request_handover(
             if (leader := stub()) is not None:
                 return (await leader.HandOverAddresses(request, timeout=_CALL_SECONDS)).refusal
         except CallError as error:
-            if error.code == Code.UNIMPLEMENTED:
-                # Masters up to 0.6.0 offer no evidence.
-                await asyncio.sleep(REUSE_DELAY_SECONDS)
-                return ""
             why = str(error)
         await asyncio.sleep(_RETRY_SECONDS)
     return f"no master has confirmed that the previous pod's permissions have ended: {why}"

@@ -36,9 +36,8 @@ def open_spawner_namespace(data_dir: Path) -> int | None:
     started, or its images were unpacked, before it had such ids.
     """
     if ImageStoreLayout(data_dir / "images").has_images_without_id_maps:
-        # These images were unpacked by Orchestra 0.4.0, which made this user the owner of all their files. To
-        # use subordinate ids, the agent would have to pull the images again. The containers would then run
-        # under new uids, and could no longer write to their existing volumes.
+        # This user owns all files of these images. To use subordinate ids, the agent would have to pull them
+        # again. The containers would then run under new uids, and could no longer write to their volumes.
         raise UserNamespaceUnavailable(
             rootless.why_no_ids()
             or f"the agent's images {rootless.PREDATE_IDS_MESSAGE}: stop their pods, run "

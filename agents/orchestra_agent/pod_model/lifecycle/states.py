@@ -272,7 +272,6 @@ class PodState:
         # When a pod in stage RESTARTING may start its containers again.
         self.restart_at_ns = 0
         # (type, reason, message) of the PodResizePending condition, while the node has no room for a resize.
-        # A state saved by Orchestra 0.5.0 may have PodResizeInProgress here, which the status ignores.
         self.resize_condition: tuple[str, str, str] | None = None
         # The pod-level resources, as for a container. Both are None until the pod's worker is created.
         self.allocated: Amounts | None = None

@@ -372,7 +372,7 @@ def _add_conditions(
         status.conditions[-1].message = state.failure[1]
     if status.phase not in FINISHED and state.resize_condition is not None:
         resize_type, reason, message = state.resize_condition
-        # A pod state saved by Orchestra 0.5.0 may hold an IN_PROGRESS condition here, which is ignored.
+        # The checkpoint of a pod that has outlived upgrades may have IN_PROGRESS here, which is ignored.
         if resize_type == PENDING:
             add_condition(PENDING, True, reason)
             status.conditions[-1].message = message

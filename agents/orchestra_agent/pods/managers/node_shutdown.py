@@ -34,8 +34,7 @@ _SYSTEMD: Final = Path("/run/systemd/system")
 _OPENRC: Final = (Path("/run/openrc/softlevel"), Path("/lib/rc/init.d/softlevel"))
 _COMMAND_TIMEOUT_S: Final = 3.0
 _COPY_POLL_S: Final = 0.1
-# How long to wait for the master to begin moving pods. It never does if the cluster has only one node, or if
-# the master runs the old release Orchestra 0.3, which cannot move pods.
+# How long to wait for the master to begin moving pods. It never does if the cluster has only one node.
 _MOVE_START_TIMEOUT_S: Final = 2.0
 # The leading master may be shutting down with this machine. A new leader gets this long to begin moving pods.
 _NEW_LEADER_TIMEOUT_S: Final = 6.0

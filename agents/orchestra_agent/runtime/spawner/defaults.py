@@ -1,4 +1,4 @@
-"""Completes the agent's requests with the keys that an agent of an older version does not send.
+"""Completes requests and configurations with the keys that they may lack.
 
 The rest of the spawner can then read each key by subscript, which mypy checks. `protocol` documents the keys.
 All requests share the default values, so no code may change one of them in place.
@@ -13,27 +13,14 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.spawner.config import ProcessConfig, SpawnerDecisions
     from orchestra_agent.runtime.spawner.protocol import request_parts, requests
 
-_OPEN: requests.OpenOptions = {
-    "hostname": "", "share_pids": False, "tmpfs": (), "limits": {}, "leased": False, "files": {},
-    "host_names": False, "host_pids": False, "host_ipc": False, "sysctls": {}, "own_network": False,
-    "user_ids": "", "in_host_namespace": False, "huge_pages": (), "hugetlbfs": (),
-}  # fmt: skip
-_START: requests.StartOptions = {
-    "cwd": "", "scratch": "", "limits": {}, "oom_score": 0, "stdin": False, "tty": False, "mounts": (),
-    "agent": "", "beside": "", "base": "node", "layers": (), "shown": (), "image_volumes": (),
-    "security": None, "docker": None, "huge_pages": (), "edits": None, "hold_s": 0.0, "view": None,
-    "log_surplus_s": -1.0,
-}  # fmt: skip
 _EXECUTE: requests.ExecuteOptions = {"streams": None, "overrides": None, "detached": False}
-_STATS: requests.StatsOptions = {"pod": "", "pods_only": False}
-_REMEMBER: requests.RememberOptions = {"settled": ()}
-_DEATH_NOTICE: requests.DeathNoticeOptions = {"stays_s": 0.0, "tls": ()}
-_LIST: requests.ListOptions = {"agent": "", "try_users": False}
 # The default keys of each operation that has any.
 _BY_OPERATION: dict[str, Mapping[str, object]] = {
-    "open": _OPEN, "start": _START, "execute": _EXECUTE, "stats": _STATS, "remember": _REMEMBER,
-    "bequeath": _DEATH_NOTICE, "list": _LIST, "signal": {"grace_s": float("inf")},
-}  # fmt: skip
+    "execute": _EXECUTE,
+    # An agent of 0.7.0 does not send these.
+    "start": {"view": None, "log_surplus_s": -1.0},
+    "signal": {"grace_s": float("inf")},
+}
 
 _SECURITY: request_parts.SecuritySettings = {
     "user": None, "group": None, "groups": (), "named_groups": False, "capabilities": 0, "privileged": False,
@@ -57,20 +44,23 @@ def completed_request(request: Mapping[str, object], op: str) -> dict[str, objec
 def blank_config() -> ProcessConfig:
     """Returns a configuration in which every key is empty or has its default."""
     return {
-        **_START, **_DECISIONS, "op": "", "id": None, "container": "", "pod": "", "argv": [], "env": {},
-        "log": "", "log_bytes_max": 0, "log_files_max": 0,
+        **_DECISIONS, "op": "", "id": None, "container": "", "pod": "", "argv": [], "env": {}, "log": "",
+        "log_bytes_max": 0, "log_files_max": 0, "log_surplus_s": -1.0, "cwd": "", "scratch": "", "limits": {},
+        "oom_score": 0, "stdin": False, "tty": False, "mounts": (), "agent": "", "beside": "", "base": "node",
+        "layers": (), "shown": (), "image_volumes": (), "security": None, "docker": None, "huge_pages": (),
+        "edits": None, "hold_s": 0.0, "view": None,
     }  # fmt: skip
 
 
 def container_config(request: requests.ReceivedStart) -> ProcessConfig:
     """Returns the configuration for a request to start a container."""
-    return {**request, **_DECISIONS, "security": completed_security(request["security"])}
+    return {**request, **_DECISIONS}
 
 
 def completed_security(
     security: request_parts.SecuritySettings | None,
 ) -> request_parts.SecuritySettings | None:
-    """Returns a copy of the settings in which each missing key has its default."""
+    """Adds the keys that the settings of a running container lack if it has outlived upgrades."""
     return {**_SECURITY, **security} if security else None
 
 

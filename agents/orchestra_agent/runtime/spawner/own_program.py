@@ -5,7 +5,7 @@ image can make the process run that file, for example with the entrypoint `#!/pr
 link, root in the container could then change the file's mode, owner or content. Source: CVE-2019-5736.
 """
 
-# Do not move or rename this module or `protect_at_start`. An agent of Orchestra 0.5.0 may still be running
+# Do not move or rename this module or `protect_at_start`. The last release's agent may still be running
 # after this version is installed, and it uses both names when it starts a spawner.
 
 import functools

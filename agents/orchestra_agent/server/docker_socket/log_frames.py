@@ -1,6 +1,5 @@
 """Converts the chunks of a container's log to the body of Docker's /containers/ID/logs. It does no I/O."""
 
-import re
 import struct
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
@@ -12,7 +11,6 @@ STDOUT: Final = 1
 STDERR: Final = 2
 # The stream, and the length of the data.
 _FRAME_HEADER: Final = struct.Struct(">BxxxI")
-_TIMESTAMPED_LINE: Final = re.compile(rb"(?:([-0-9T:.]{29}Z) )?([^\n]*\n|[^\n]+)")
 
 
 class _Piece(NamedTuple):
@@ -58,11 +56,6 @@ class LogFramer:
 
 
 def _pieces(chunk: LogChunk) -> Iterator[_Piece]:
-    if not chunk.has_records:
-        # An agent of Orchestra 0.6.0 sends lines with timestamps, and does not tell the streams apart.
-        for timestamp, text in _TIMESTAMPED_LINE.findall(chunk.data):
-            yield _Piece(timestamp, STDOUT, text)
-        return
     for record in records_of(chunk.data):
         stream = STDERR if record.startswith(b"stderr", TIMESTAMP_BYTES + 1) else STDOUT
         is_partial = record.startswith(b"P", TAG_OFFSET)

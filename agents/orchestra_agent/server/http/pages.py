@@ -112,7 +112,7 @@ class Pages:
     async def _metrics(self, request: Request) -> Response:
         parts = self._parts
         # At the kubelet's port, a scraper would count the containers' usage twice, here and in
-        # /metrics/cadvisor. But scrape jobs for Orchestra 0.5.0 may read it from this page of `nodes/proxy`.
+        # /metrics/cadvisor. Through a master, this one page has everything.
         page = await agent_metrics(parts, with_usage=request.is_proxied)
         seconds_left = self._certificate.seconds_left
         # A node that is scraped only through the masters does not renew its certificate.

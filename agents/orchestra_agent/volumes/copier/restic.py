@@ -364,7 +364,4 @@ def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise OrchestraError("another copy uses the volume, for a backup or a restore") from None
-        # 0.6.0 kept a full copy of the volume here.
-        remove_tree(work / "data")
-        (work / "hashes").unlink(missing_ok=True)
         yield Restic(program, link.send, work / _CACHE_FOLDER, work, lock, check=link.check)

@@ -38,7 +38,7 @@ def decode(content: bytes) -> tuple[NodeVolume, bool]:
     """
     record = json.loads(content)
     volume = NodeVolume(record["driver"], record["handle"], record["staging_path"], saved_record=content)
-    volume.attachment_uid = record.get("attachment_uid", "")
+    volume.attachment_uid = record["attachment_uid"]
     if volume.staging_path:
         volume.staging = Mount.from_earlier_agent()
     for entry in record["targets"]:

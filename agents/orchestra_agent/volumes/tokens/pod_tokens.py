@@ -233,8 +233,8 @@ class PodTokens:
         }
         folder = Path(self._path)
         token_path = Path(self._path, service_account_files.TOKEN)
-        # The kubelet's layout makes each file a symlink into `..data`. If the token is a plain file, the pod
-        # has been running since before an upgrade from Orchestra 0.4.0, and keeps its plain files.
+        # The kubelet's layout makes each file a symlink into `..data`. A running pod whose token is a plain
+        # file keeps its plain files.
         if self._follows_kubelet_defaults and (token_path.is_symlink() or not token_path.exists()):
             files = {name: VolumeFile(text, _FILE_MODE) for name, text in texts.items()}
             # As under the kubelet, `token_file` restricts the token to the pod's runAsUser or fsGroup. Only

@@ -61,11 +61,6 @@ def test_sparse_files_of_gnu_tar_keep_their_holes(tmp_path, options):
     assert (root / name).stat().st_blocks * 512 < 1 << 20
 
 
-def test_a_layer_that_an_earlier_version_has_unpacked_is_read(tmp_path):
-    (tmp_path / "facts.json").write_text('{"size_bytes": 1, "implied": ["", "a"], "is_opaque": false}')
-    assert stacks.read_layer(tmp_path) == (tmp_path / "fs", 1, {"", "a"}, set(), False)
-
-
 @needs_root
 def test_root_keeps_owners_modes_times_and_capabilities_and_no_mark_of_overlayfs(tmp_path):
     capability = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)

@@ -255,7 +255,7 @@ def test_overlaps_with_the_networks_of_the_machine(to, via, device, said):
     assert " ".join(find_overlap(LAYOUT, [route], {1: device}).split()[:3]) == said
 
 
-def test_a_list_counts_when_it_is_whole_and_a_master_of_0_3_0_changes_nothing():
+def test_a_list_counts_when_it_is_whole():
     def orders(*names, synced):
         return wire.Orders(
             orders=[{"object": {"node_network": {"name": name}}} for name in names], synced=synced
@@ -263,8 +263,6 @@ def test_a_list_counts_when_it_is_whole_and_a_master_of_0_3_0_changes_nothing():
 
     topology = Topology()
     topology.handle(orders("a", "b", synced=False))
-    topology.start_list()
-    assert not topology.handle(orders(synced=True))
     topology.start_list()
     assert not topology.handle(orders("b", synced=False))
     assert list(topology.nodes) == ["a", "b"]
@@ -346,7 +344,6 @@ def test_the_proxys_ports_are_open_until_an_agent_knows_better():
     ("pool", "mode", "is_delivered", "is_ours"),
     [
         ("192.0.2.0/29", "VIP", True, True),
-        (None, "VIP", True, True),
         ("192.0.2.9-192.0.2.20,2001:db8::1", "VIP", True, False),
         ("", "VIP", True, False),
         ("", "Proxy", False, False),

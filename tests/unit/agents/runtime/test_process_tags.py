@@ -20,7 +20,7 @@ def test_limits_stay_below_infinity_on_every_kernel(node: int, counter: int) -> 
 
 
 @given(NODES, COUNTERS)
-def test_a_container_of_0_3_0_has_the_same_hash(node: int, counter: int) -> None:
+def test_a_container_with_the_whole_tag_in_both_limits_has_the_same_hash(node: int, counter: int) -> None:
     """0.3.0 sets the whole tag as both limits."""
     tag = node << process_tags.COUNTER_BITS | counter
     if tag > 1 << process_tags.COUNTER_BITS:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from orchestra_agent import runtime
 from orchestra_agent.runtime.spawner import config, defaults
-from orchestra_agent.runtime.spawner.protocol import request_parts
+from orchestra_agent.runtime.spawner.protocol import request_parts, requests
 
 
 def test_keys_of_messages_are_read_by_subscript() -> None:
@@ -17,13 +17,16 @@ def test_keys_of_messages_are_read_by_subscript() -> None:
     assert [call for source in sources for call in unchecked.findall(source)] == ['reply.get("given", [])']
 
 
-def test_a_start_request_of_an_old_agent_gets_every_key() -> None:
-    security = {"user": 1, "group": 2, "capabilities": 3, "seccomp": "default"}
-    request = {
-        "op": "start", "id": 1, "container": "p/c/1", "pod": "p", "argv": ["true"], "env": {}, "log": "/log",
-        "log_bytes_max": 1, "log_files_max": 1, "security": security,
-    }  # fmt: skip
+def test_a_start_request_of_the_last_release_gets_every_key() -> None:
+    new_keys = {"view", "log_surplus_s"}
+    request = dict.fromkeys(typing.get_type_hints(requests.ReceivedStart).keys() - new_keys)
     completed = defaults.container_config(defaults.completed_request(request, "start"))
     assert completed.keys() == typing.get_type_hints(config.ProcessConfig).keys()
-    assert completed["security"].keys() == typing.get_type_hints(request_parts.SecuritySettings).keys()
-    assert completed["security"].items() >= security.items()
+    assert completed.keys() == defaults.blank_config().keys()
+
+
+def test_the_settings_of_a_container_that_has_outlived_upgrades_get_every_key() -> None:
+    security = {"user": 1, "group": 2, "capabilities": 3, "seccomp": "default"}
+    completed = defaults.completed_security(security)
+    assert completed.keys() == typing.get_type_hints(request_parts.SecuritySettings).keys()
+    assert completed.items() >= security.items()

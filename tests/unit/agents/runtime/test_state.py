@@ -1,8 +1,6 @@
 """The state that one version of the spawner hands to the next."""
 
 import json
-import os
-from pathlib import Path
 from typing import Any, Self
 
 import pytest
@@ -13,8 +11,7 @@ from orchestra_agent.runtime.spawner.containers.sandbox import Sandbox
 from orchestra_agent.runtime.spawner.defaults import blank_config
 from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES
 from orchestra_agent.runtime.spawner.state import Serializable, pack, unpack
-
-RELEASED = Path(__file__).parents[3] / "testdata" / "released"
+from tests.released.versions import LAST_RELEASE, RELEASED
 
 
 class Thing(Serializable):
@@ -124,10 +121,9 @@ def is_covered(old: Any, new: Any) -> bool:
     return bool(old == new)
 
 
-@pytest.mark.parametrize("release", sorted(os.listdir(RELEASED)))
-def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None:
+def test_state_of_the_last_release_is_read_and_can_be_handed_back() -> None:
     """Class and attribute names of the released version hold in both directions: upgrade and rollback."""
-    text = (RELEASED / release / "spawner.json").read_text()
+    text = (RELEASED / LAST_RELEASE / "spawner.json").read_text()
     spawner = unpack(text, STATE_CLASSES)
     old, new = (resolved(json.loads(each), []) for each in (text, pack(spawner)))
     stored_processes = old["state"]["_processes"]["dict"]
@@ -137,6 +133,4 @@ def test_state_of_a_release_is_read_and_can_be_handed_back(release: str) -> None
         fields = stored["state"]
         assert (process.id, process.pid, process.pause_pid) == (name, fields["pid"], fields["pause"])
         assert process.seccomp_filter == fields["filter"]["bytes"].encode("latin-1")
-    # Whether to fork a process ahead, which each version decides itself.
-    old["state"].pop("_unready", None)
     assert is_covered(old, new)

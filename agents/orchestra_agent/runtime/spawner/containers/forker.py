@@ -432,7 +432,6 @@ class Forker(Serializable):
             "argv": request["argv"],
             "env": container.environment,
             "cwd": container.working_directory,
-            # This adds the settings that an older version of the agent or the spawner has left out.
             "security": defaults.completed_security(container.security),
             "seccomp_filter": container.seccomp_filter,
             "oom_score": container.oom_score,

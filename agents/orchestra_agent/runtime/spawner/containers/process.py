@@ -76,7 +76,7 @@ class SpawnedProcess(Serializable):
         # The id of the agent's request, for the reply.
         self.request_id = config["id"]
         # These settings are kept for the commands that are later executed in the container. `security` is a
-        # dict with the user and the privileges. It may lack keys if an older spawner has created this record.
+        # dict with the user and the privileges. It lacks the keys that are newer than the container.
         self.environment = config["env"]
         self.working_directory = config["cwd"] or "/"
         self.security = config["security"]

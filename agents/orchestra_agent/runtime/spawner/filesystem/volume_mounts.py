@@ -141,8 +141,8 @@ def _prepare_mount_point(
             raise NotADirectoryError(
                 errno.ENOTDIR, f"a {wanted} cannot be mounted at {mount.target}, which is a {found}"
             )
-        # Orchestra before 0.5.0 mounted nothing at an image's VOLUME, so the program's files at that path
-        # went into the enclosing persistent volume. Skip the mount if it would hide such files.
+        # The enclosing persistent volume may hold the program's data at the path of an image's VOLUME. Skip
+        # the mount if it would hide those files.
         is_persistent = (
             enclosing is not None
             and enclosing.mount.kind in ("node", "remote")

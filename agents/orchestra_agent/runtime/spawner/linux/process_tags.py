@@ -58,7 +58,7 @@ def hash_of(tag: int) -> int:
 def hash_from(soft: int, hard: int) -> int:
     """Returns the hash of a process with these limits, or 0 for a process without a tag."""
     if soft == hard > _COUNTER_RANGE:
-        # Orchestra 0.3.0 stored the whole tag in both limits. Its containers may still run after an upgrade.
+        # A container that has outlived upgrades may have the whole tag in both limits.
         return hash_of(hard)
     is_tag = 0 <= soft < _COUNTER_RANGE <= hard < _COUNTER_RANGE + _NODE_HASH_COUNT
     return hard << COUNTER_BITS | soft if is_tag else 0

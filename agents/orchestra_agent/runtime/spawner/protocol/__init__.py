@@ -9,11 +9,10 @@ sends events, which have no `id`.
 
 **Versions.** The two sides usually run the same version, because a new agent has the spawner execute the new
 code (`renew`). They differ if that fails, or if Orchestra's files are upgraded while an agent runs. So no key
-is ever renamed, and the receiver fills in the keys that an older sender leaves out: the spawner in its module
-`defaults`, the agent in `runtime.local` and `runtime.client`. Classes named `...Options` list these keys.
+is ever renamed, and the spawner's module `defaults` fills in the keys that the last release's agent leaves
+out. The agent refuses a spawner that is older than the last release.
 
-Once the receiver has filled them in, every key is present. Read a key as `message["key"]` and never with
-`.get()`, because mypy accepts a misspelled key in `.get()`.
+Read a key as `message["key"]` and never with `.get()`, because mypy accepts a misspelled key in `.get()`.
 
 The overloads of `SpawnerClient.call` pair each operation with its request and reply. In the spawner, the
 method `Spawner._do_<op>` handles it.

@@ -46,20 +46,15 @@ class ProcessErrorReply(ErrorReply):
     started_ns: int
 
 
-class UserOptions(TypedDict):
-    """The key that spawners up to version 0.5.0 leave out of StartReply and ContainerRecord."""
-
-    # The ids that the container has started with: the uid, the gid, then the supplementary groups.
-    user: Sequence[int]
-
-
-class StartReply(Reply, UserOptions):
+class StartReply(Reply):
     """The reply to `start`."""
 
     # The main process, as the spawner's PID namespace numbers it.
     pid: int
     # When the process was forked, in nanoseconds since the epoch.
     started_ns: int
+    # The ids that the container has started with: the uid, the gid, then the supplementary groups.
+    user: Sequence[int]
 
 
 class ExecuteSyncReply(Reply):
@@ -88,9 +83,11 @@ class SubscribeReply(Reply):
     log_end: Sequence[int] | None
 
 
-class StatsReplyOptions(TypedDict):
-    """The keys of StatsReply that an older spawner leaves out."""
+class StatsReply(Reply):
+    """The reply to `stats`."""
 
+    # [CPU milliseconds, bytes of memory, processes] by container, and with cgroups also by pod.
+    usage: dict[str, list[int]]
     # The directory of the cgroup that contains all of the node's pods, by controller. cgroup v2 has only one
     # directory, under the key "".
     folders: Mapping[str, str]
@@ -98,22 +95,11 @@ class StatsReplyOptions(TypedDict):
     pid: int
 
 
-class StatsReply(Reply, StatsReplyOptions):
-    """The reply to `stats`."""
-
-    # [CPU milliseconds, bytes of memory, processes] by container, and with cgroups also by pod.
-    usage: dict[str, list[int]]
-
-
-class DeathNoticeReplyOptions(TypedDict):
-    """The key of DeathNoticeReply that a spawner of version 0.3.0 leaves out."""
-
-    # Whether the spawner will wait for a master that delays its answer, as the request's `stays_s` asks.
-    stays: bool
-
-
-class DeathNoticeReply(Reply, DeathNoticeReplyOptions):
+class DeathNoticeReply(Reply):
     """The reply to `bequeath`."""
+
+    # Whether the call is kept open. Only an agent of 0.7.0 reads this.
+    stays: bool
 
 
 class VersionReply(Reply):
@@ -123,19 +109,7 @@ class VersionReply(Reply):
     build: str
 
 
-class ContainerRecordOptions(UserOptions):
-    """The keys of ContainerRecord that an older spawner leaves out."""
-
-    # Whether an agent has sent the stop signal.
-    signalled: bool
-    # Whether a process of the container was killed for its use of memory.
-    oom_killed: bool
-    # Whether it was started with ViewSettings, and whether its root is an image.
-    has_view: bool
-    of_image: bool
-
-
-class ContainerRecord(ContainerRecordOptions):
+class ContainerRecord(TypedDict):
     """A container that runs, or whose exit is not yet in a checkpoint."""
 
     # The container as POD_UID/CONTAINER_NAME/RUN, and its pod's uid.
@@ -144,6 +118,9 @@ class ContainerRecord(ContainerRecordOptions):
     # As in StartReply.
     pid: int
     started_ns: int
+    user: Sequence[int]
+    # Whether an agent has sent the stop signal.
+    signalled: bool
     # Whether all of its processes have ended. Only then are `code`, `signal` and `exited_ns` final.
     ended: bool
     # The exit code, or 128 plus the signal's number.
@@ -152,27 +129,36 @@ class ContainerRecord(ContainerRecordOptions):
     signal: int
     # When it ended, in nanoseconds since the epoch.
     exited_ns: int
+    # Whether a process of the container was killed for its use of memory.
+    oom_killed: bool
+    # Whether it was started with ViewSettings, and whether its root is an image. See ListReply's `views`.
+    has_view: bool
+    of_image: bool
 
 
-class ListReplyOptions(TypedDict):
-    """The keys of ListReply that an older spawner leaves out."""
+class ListFeatures(TypedDict):
+    """Keys of ListReply without which an agent of 0.7.0 does not use these features."""
 
-    # Whether the spawner supports the key `confined` of SecuritySettings.
+    # Equal to `isolated`.
     confines: bool
-    # Whether the spawner understands ViewSettings and `hide`.
-    views: bool
-    # Whether the spawner understands the key `apparmor` of SecuritySettings.
+    # These are always True.
     apparmor: bool
-    # Whether the spawner understands the long form of MountRow.
     propagates: bool
-    # Whether the spawner understands DockerSettings, and the last two keys of SecuritySettings.
     docker: bool
-    # Whether the spawner understands EditSettings.
     edits: bool
-    # Whether the spawner understands the keys `huge_pages` and `hugetlbfs` of requests.
     huge_pages: bool
-    # Whether the spawner knows `subscribe`, `forward_signal`, and detached commands.
     subscriptions: bool
+    long_leases: bool
+
+
+class ListReply(Reply, ListFeatures):
+    """The reply to `list`. If `isolated`, `given` has the spawner's root directory and mount namespace."""
+
+    # Whether containers run in their own Linux namespaces, rather than as plain processes.
+    isolated: bool
+    # Says that the spawner understands ViewSettings and `hide`. One of 0.7.0 leaves it out, and also the last
+    # two keys of ContainerRecord.
+    views: NotRequired[Literal[True]]
     # Why pods cannot have user namespaces, or "" if they can.
     why_no_users: str
     # Why the node has no overlayfs, or "" if it has. Without overlayfs, containers' roots are read-only.
@@ -183,20 +169,12 @@ class ListReplyOptions(TypedDict):
     groups: int
     # Why cgroups or some of their controllers are missing, or "".
     groups_missing: str
-    # Which of the controllers memory, cpu and pids are missing. None if an older spawner has not reported it.
-    groups_lacking: Sequence[str] | None
+    # Which of the controllers memory, cpu and pids are missing.
+    groups_lacking: Sequence[str]
     # When the node's lease expires, by CLOCK_BOOTTIME.
     lease_ns: int
-    # Whether the spawner knows the request `long_lease`, and the content of the last one.
-    long_leases: bool
+    # The content of the last request `long_lease`.
     long_lease: LongLease | None
-
-
-class ListReply(Reply, ListReplyOptions):
-    """The reply to `list`. If `isolated`, `given` has the spawner's root directory and mount namespace."""
-
-    # Whether containers run in their own Linux namespaces, rather than as plain processes.
-    isolated: bool
     # The uids of the pods that have a sandbox.
     pods: list[str]
     # The checkpoints from `remember`, by pod.

@@ -12,7 +12,7 @@ from typing import Literal, TypedDict
 LimitName = Literal["cpu_request", "cpu_limit", "memory", "pids", "swap", "cpu_shares", "swappiness"]
 LimitValues = Mapping[LimitName, int]
 
-# One volume mount, as a JSON array. Up to Orchestra 0.4.0 it has only the first five items.
+# One volume mount, as a JSON array.
 #   source            the volume's directory, or a subPath inside it
 #   target            the mountPath
 #   read_only         readOnly
@@ -22,11 +22,11 @@ LimitValues = Mapping[LimitName, int]
 #   is_bidirectional  whether mountPropagation is Bidirectional
 #   is_recursive      whether `read_only` also applies to the mounts below `source`
 #   options           any of "nosuid", "nodev" and "noexec"
-MountRow = tuple[str, str, bool, str, bool] | tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
+MountRow = tuple[str, str, bool, str, bool, str, bool, bool, Sequence[str]]
 
 
 class SecuritySettings(TypedDict):
-    """A container's user and privileges. An agent of Orchestra 0.3.0 leaves out the keys after `devices`."""
+    """A container's user and privileges."""
 
     # The uid and the gid. With None, `image_user` applies, or without that the id of the agent's process.
     user: int | None

@@ -46,8 +46,8 @@ class ContainerRequest(TypedDict):
     container: str
 
 
-class OpenOptions(TypedDict):
-    """The keys of `open` that have defaults."""
+class OpenRequest(PodRequest):
+    """`open` creates a pod's sandbox, unless it exists."""
 
     # The host name in the pod's UTS namespace.
     hostname: str
@@ -81,10 +81,6 @@ class OpenOptions(TypedDict):
     user_ids: str
 
 
-class OpenRequest(PodRequest, OpenOptions):
-    """`open` creates a pod's sandbox, unless it exists."""
-
-
 class GuardPortsRequest(PodRequest):
     """`guard_ports` guards the processes that start in a sandbox from now on, or replaces their rules."""
 
@@ -98,16 +94,24 @@ class FileRequest(PodRequest):
     path: str
 
 
-class StartOptions(TypedDict):
-    """The keys of `start` that have defaults."""
+class StartRequest(PodRequest, ContainerRequest):
+    """`start` starts a container. The reply comes once its program runs, or has failed to."""
 
+    argv: list[str]
+    # The complete environment.
+    env: dict[str, str]
+    # The path of the log file.
+    log: str
+    # The size at which the log is rotated, and how many files are kept, including the current one.
+    log_bytes_max: int
+    log_files_max: int
     # The working directory; "" stands for "/".
     cwd: str
     # An empty directory for the writable layer. With "" the layer is in memory.
     scratch: str
     # The limits of the container's cgroup.
     limits: LimitValues
-    # Its limits of huge pages, as in `OpenOptions`.
+    # Its limits of huge pages, as in `OpenRequest`.
     huge_pages: Sequence[tuple[int, int]]
     # The value for /proc/self/oom_score_adj.
     oom_score: int
@@ -148,19 +152,6 @@ class StartOptions(TypedDict):
     edits: EditSettings | None
 
 
-class StartRequest(PodRequest, ContainerRequest, StartOptions):
-    """`start` starts a container. The reply comes once its program runs, or has failed to."""
-
-    argv: list[str]
-    # The complete environment.
-    env: dict[str, str]
-    # The path of the log file.
-    log: str
-    # The size at which the log is rotated, and how many files are kept, including the current one.
-    log_bytes_max: int
-    log_files_max: int
-
-
 class ExecuteRequest(ContainerRequest):
     """`execute` runs a command in a running container."""
 
@@ -190,7 +181,6 @@ class ExecuteStreamingRequest(ExecuteRequest):
 
     # Which streams the agent gets descriptors of.
     streams: StreamSettings
-    # Only for a container with DockerSettings, so a spawner that does not know this key never needs it.
     overrides: CommandOverrides | None
     # Whether the streams are /dev/null instead. Such a command outlives the agent.
     detached: NotRequired[bool]
@@ -238,42 +228,25 @@ class LimitRequest(TypedDict):
     limits: LimitValues
 
 
-class StatsOptions(TypedDict):
+class StatsRequest(TypedDict):
     """`stats` asks for resource usage."""
 
     # The uid of the pod to measure, or "" for all pods.
     pod: str
-    # Whether to leave out the containers of pods that can be measured as a whole. Older spawners ignore it.
+    # Whether to leave out the containers of pods that can be measured as a whole.
     pods_only: bool
 
 
-class RememberOptions(TypedDict):
-    """The key of `remember` that has a default."""
-
-    # Ended containers whose exit this checkpoint records. The spawner can therefore forget them.
-    settled: Sequence[str]
-
-
-class RememberRequest(PodRequest, RememberOptions):
+class RememberRequest(PodRequest):
     """`remember` stores a pod's checkpoint in the spawner's memory, for the next agent."""
 
     # The checkpoint, which the spawner does not interpret.
     blob: str
+    # Ended containers whose exit this checkpoint records. The spawner can therefore forget them.
+    settled: Sequence[str]
 
 
-class DeathNoticeOptions(TypedDict):
-    """The keys of DeathNoticeRequest (below) that have defaults."""
-
-    # The master delays its answer to the spawner's call until a new agent connects, for at most this many
-    # seconds. If the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the
-    # master answers at once, and a failed call is not retried.
-    stays_s: float
-    # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
-    # its key. Empty for a call without TLS.
-    tls: Sequence[str]
-
-
-class DeathNoticeRequest(DeathNoticeOptions):
+class DeathNoticeRequest(TypedDict):
     """`bequeath` sets the "death notice": the gRPC call that the spawner makes to a master if the agent dies.
 
     The call says that the pods still run, so the master waits for a new agent instead of replacing them.
@@ -285,6 +258,13 @@ class DeathNoticeRequest(DeathNoticeOptions):
     # The bytes to send: the whole call in HTTP/2, which the agent encodes because the spawner has no gRPC
     # library. They are decoded as Latin-1 to fit into JSON.
     words: str
+    # The master delays its answer to the spawner's call until a new agent connects, for at most this many
+    # seconds. If the call breaks meanwhile, the master knows that the machine has gone down too. With 0, the
+    # master answers at once, and a failed call is not retried.
+    stays_s: float
+    # Four strings: the master's TLS server name, and the paths of the CA bundle, the client certificate and
+    # its key. Empty for a call without TLS.
+    tls: Sequence[str]
 
 
 class LongLease(TypedDict):
@@ -348,7 +328,7 @@ class KeepListeningRequest(TypedDict):
     places: Sequence[tuple[str, int]]
 
 
-class ListOptions(TypedDict):
+class ListRequest(TypedDict):
     """`list` asks for everything that a new agent takes over."""
 
     # The path /proc/PID of the agent's process, or "". The spawner watches /proc/PID/mountinfo to notice when

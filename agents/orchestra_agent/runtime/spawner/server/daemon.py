@@ -382,7 +382,7 @@ class Spawner(state.Serializable):
         self._supervisor.limit_memory(group, memory_limit)
         return {"ok": True}
 
-    def _do_stats(self, request: requests.StatsOptions) -> replies.StatsReply:
+    def _do_stats(self, request: requests.StatsRequest) -> replies.StatsReply:
         pod = request["pod"]
         processes = [each for each in self._supervisor.processes.values() if not pod or each.pod == pod]
         cgroups = self._forker.cgroups
@@ -409,10 +409,9 @@ class Spawner(state.Serializable):
 
     def _do_bequeath(self, request: requests.DeathNoticeRequest) -> replies.DeathNoticeReply:
         """Sets the gRPC call that informs the control plane if the agent dies."""
-        hold_s = request["stays_s"]
         call = request["words"].encode("latin-1")
-        self._death_notice.set(request["host"], request["port"], call, hold_s, request["tls"])
-        return {"ok": True, "stays": hold_s > 0}
+        self._death_notice.set(request["host"], request["port"], call, request["stays_s"], request["tls"])
+        return {"ok": True, "stays": request["stays_s"] > 0}
 
     def _do_lease(self, request: requests.LeaseRequest) -> replies.Reply:
         self._lease_ns = request["until_ns"]
@@ -436,7 +435,7 @@ class Spawner(state.Serializable):
         node_port_sockets.close_others(self._node_port_sockets, names)
         return {"ok": True}
 
-    def _do_list(self, request: requests.ListOptions) -> replies.ListReply:
+    def _do_list(self, request: requests.ListRequest) -> replies.ListReply:
         """Returns everything that an agent needs in order to take over from an earlier one."""
         self._agent_away_until = 0.0
         node_rootfs = self._forker.node_rootfs
@@ -450,15 +449,7 @@ class Spawner(state.Serializable):
         return {
             "ok": True,
             "isolated": self.is_isolated,
-            # The next keys announce features that older spawners lack.
-            "confines": self.is_isolated,
             "views": True,
-            "apparmor": True,
-            "propagates": True,
-            "docker": True,
-            "edits": True,
-            "huge_pages": True,
-            "subscriptions": True,
             "why_no_users": why_no_user_namespaces,
             "read_only": node_rootfs.why_no_overlay if node_rootfs is not None else "",
             "stacks_layers": node_rootfs is not None and bool(node_rootfs.image_options),
@@ -470,11 +461,18 @@ class Spawner(state.Serializable):
             "pods": list(self._sandboxes),
             "records": self._checkpoints,
             "lease_ns": self._lease_ns,
-            "long_leases": True,
             "long_lease": self._long_lease,
             "containers": [
                 each.describe() for each in processes if not each.parent_container and each.failure is None
             ],
+            "confines": self.is_isolated,
+            "apparmor": True,
+            "propagates": True,
+            "docker": True,
+            "edits": True,
+            "huge_pages": True,
+            "subscriptions": True,
+            "long_leases": True,
         }
 
     def _do_version(self, request: requests.Envelope) -> replies.VersionReply:

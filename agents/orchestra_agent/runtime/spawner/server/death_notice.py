@@ -4,10 +4,9 @@ To the master, a dead agent and a dead machine look the same: the agent's connec
 outlives the agent, so it makes a gRPC call that reports the difference. The master then waits for a new agent
 instead of replacing the node's pods.
 
-Unless the master is of an older release, the call is "held open": the master answers only when an agent has
-connected again, or after a time limit (`DeathNotice.hold_s`). If the machine goes down meanwhile, the master
-sees the call break. The agent encodes the call in advance, as bytes of HTTP/2, because the spawner has no
-gRPC library.
+The call is "held open": the master answers only when an agent has connected again, or after a time limit
+(`DeathNotice.hold_s`). If the machine goes down meanwhile, the master sees the call break. The agent encodes
+the call in advance, as bytes of HTTP/2, because the spawner has no gRPC library.
 """
 
 from __future__ import annotations

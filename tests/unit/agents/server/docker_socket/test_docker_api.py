@@ -161,7 +161,6 @@ def time(second):
 
 RECORDS = LogChunk(
     data=b"%b stdout P a\n%b stderr F b\n%b stdout F c\n%b stdout F d\n" % tuple(map(time, range(4))),
-    has_records=True,
 )
 
 
@@ -179,8 +178,3 @@ def test_a_log_has_a_frame_for_each_line_of_the_chosen_streams():
 
 def test_a_terminals_log_has_no_frames():
     assert LogFramer([STDOUT], "", timestamps=False, tty=True).render(RECORDS) == b"ac\nd\n"
-
-
-def test_the_log_of_an_older_agent_is_standard_output():
-    framer = LogFramer([STDOUT], "", timestamps=False, tty=False)
-    assert framer.render(LogChunk(data=time(0) + b" a b\n")) == frame(1, b"a b\n")
