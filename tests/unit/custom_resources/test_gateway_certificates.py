@@ -23,6 +23,8 @@ spec:
   names: {{kind: Gateway, plural: gateways}}
   versions: [{{name: v1, served: true, storage: true, schema: {{openAPIV3Schema: {{type: object}}}}}}]
 """
+# The shell's master lacks the definitions that real ones bundle.
+LISTENER_SETS = DEFINITION.replace("gateways", "listenersets").replace("Gateway", "ListenerSet")
 
 
 async def test_list_retry_and_the_doctor(shell):
@@ -36,7 +38,7 @@ async def test_list_retry_and_the_doctor(shell):
         "kind": "Gateway",
         "metadata": {"name": "g", "annotations": noted},
     }
-    shell.write("g.yaml", DEFINITION, yaml.safe_dump(gateway))
+    shell.write("g.yaml", DEFINITION, LISTENER_SETS, yaml.safe_dump(gateway))
     await shell.good("apply -f g.yaml")
 
     listed = await shell.good("certificate list --no-headers")
