@@ -156,7 +156,8 @@ async def test_a_server_becomes_ready_answers_on_its_node_port_and_leaves_nothin
         endpoints.metadata.labels["kubernetes.io/service-name"] = "web"
         endpoints.ports.add(name="http", port=port.hostPort, protocol="TCP")
         endpoints.endpoints.add(addresses=["127.0.0.1"]).conditions.ready = True
-        await master.client.create(endpoints)
+        # Only a controller may write a loopback address.
+        await master.objects.create(endpoints)
         assert "200 OK" in await get(node_port)
 
         await said(master, "web", b'"GET / HTTP/1.')

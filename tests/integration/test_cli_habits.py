@@ -203,7 +203,10 @@ async def test_chart_with_unsupported_kinds(shell: Shell) -> None:
     absent = f'{path}:2: kind: unknown kind "Gateway" (see orchestra api-resources)\n'
     warned = f"Warning: {path}:12: {HIDDEN}{absent}"
     assert await shell(f"apply -f {path}") == (1, "configmap/web created\npod/web created\n", warned)
-    assert await shell(f"replace -f {path}") == (1, "configmap/web replaced\npod/web replaced\n", warned)
+    # As in Kubernetes, the manifest lacks what admission has added to the pod.
+    code, out, err = await shell(f"replace -f {path}")
+    assert (code, out, err[: len(warned)]) == (1, "configmap/web replaced\n", warned)
+    assert "pod updates may not change fields" in err
     assert await shell(f"get -f {path} -o name") == (1, "configmap/web\npod/web\n", absent)
     code, out, err = await shell(f"describe -f {path}")
     assert (code, f"\n{out}".count("\nName:  "), err) == (1, 2, absent)

@@ -11,7 +11,7 @@ def set_defaults(obj: ApiObject) -> None:
 
 
 def with_defaults(obj: ObjectT) -> ObjectT:
-    """Returns a copy with this release's defaults. An object stored by an older release may lack some."""
+    """Returns a copy with this release's defaults. A stored object may lack newer ones."""
     copy = copy_of(obj)
     set_defaults(copy)
     return copy

@@ -258,6 +258,12 @@ def test_own_dns_servers_do_not_hide_the_other_services() -> None:
     assert (result.template("app").spec.dnsPolicy, "only a fallback" in result.notes("warning")) == ("", True)
 
 
+def test_ipv4_mapped_addresses_are_written_as_kubernetes_takes_them() -> None:
+    result = run(service("dns: '::ffff:192.0.2.1', extra_hosts: ['a=::ffff:192.0.2.2']"))
+    spec = result.template("app").spec
+    assert (spec.dnsConfig.nameservers, spec.hostAliases[0].ip) == (["192.0.2.1"], "192.0.2.2")
+
+
 def test_another_projects_objects_are_not_overwritten() -> None:
     first = run(service(""), namespace="default")
     second = run(service(""), project="blog", namespace="default", after=first, may_fail=True)
