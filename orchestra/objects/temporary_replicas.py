@@ -33,7 +33,7 @@ def replaceable_condition(status: core.PodStatus) -> core.PodCondition | None:
 def why_replaceable(pod: core.Pod) -> str:
     """Returns the reason of the condition REPLACEABLE while the pod's node is silent, and otherwise ""."""
     condition = replaceable_condition(pod.status)
-    # A leader of 0.6.0 leaves the condition True when the node returns.
+    # The condition may still be True on a pod whose node has returned.
     if condition is None or condition.status != "True" or not is_marked_node_lost(pod):
         return ""
     return condition.reason

@@ -1,4 +1,4 @@
-"""The store's format on an external etcd."""
+"""The store's format on an external etcd, and when a master joins."""
 
 import pytest
 
@@ -6,11 +6,15 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import NewerFormat
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
+from orchestra.hosts.local.cluster import free_port
+from orchestra.master.embedded_backend import open_embedded
 from orchestra.master.etcd_backend import open_etcd
+from orchestra.master.membership import join
 from orchestra.migrations.store.runner import migrate
 from orchestra.store.kv.etcd.presence import PREFIX, MasterPresence
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
+from tests.integration.access.secure_master import secure_master
 from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, objects_of
 from tests.waiting import until
 
@@ -35,3 +39,13 @@ async def test_etcd_is_migrated_once_all_masters_are_new_and_refused_when_newer(
         await backend.close()
     with pytest.raises(NewerFormat, match="the store in etcd"):
         await open_etcd(settings)
+
+
+async def test_a_master_that_reads_only_older_formats_does_not_join(tmp_path, monkeypatch):
+    monkeypatch.setattr(join, "STORE_FORMAT", STORE_FORMAT - 1)
+    async with secure_master(tmp_path / "m1", "--name=m1") as master:
+        flags = f"--name=m2 --data-dir={tmp_path}/m2 --peer-listen=127.0.0.1:{free_port()} --join={master.address}"
+        parsed = parse(FLAGS, flags.split())
+        with pytest.raises(NewerFormat, match=f"the cluster at {master.address} has format {STORE_FORMAT}"):
+            await open_embedded(settings_of(parsed.options, parsed.given_flags))
+        assert master.backend.names() == ("m1",)

@@ -1,4 +1,4 @@
-"""The newest release launches a fleet over SSH, and today's `orchestra fleet upgrade` upgrades it under load."""
+"""The last release launches a fleet over SSH. Today's code upgrades it under load, and rolls it back again."""
 
 import asyncio
 import shlex
@@ -9,11 +9,16 @@ import pytest
 
 from orchestra import __version__
 from orchestra.hosts.fleet.bundles import releases
+from orchestra.hosts.fleet.bundles.source import running_source
+from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
+from orchestra.store.replication.backups.backup import store_in_backup
 from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
 from tests.integration.fleet.machines import Machines
+from tests.integration.fleet.wheels import write_wheel
 from tests.needs import needs, needs_pod_network
 from tests.released.versions import LAST_RELEASE, old_code
+from tests.waiting import until
 
 pytestmark = [needs_pod_network, needs("haproxy", "curl"), pytest.mark.timeout(1800)]
 
@@ -65,6 +70,19 @@ CALLS = "orchestra exec caller-0 -- cat /data/calls"
 CALLER_RUNS = "orchestra rollout status statefulset/caller --timeout=5m"
 
 
+def last_releases_wheel(folder):
+    code = old_code()
+    files = {
+        path.relative_to(parent).as_posix(): path.read_bytes()
+        for parent, package in ((code, "orchestra"), (code / "agents", "orchestra_agent"))
+        for path in (parent / package).rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
+    }
+    # It needs one library that today's code does not.
+    requirements = (*running_source().requirements, "dnslib")
+    return write_wheel(folder, "orchestra-cluster", f"{LAST_RELEASE}.dev0", files, requirements)
+
+
 async def test_pods_requests_and_writes_go_on(tmp_path):
     code = old_code()
     with Machines(tmp_path, 4) as machines:
@@ -73,10 +91,16 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         async def type_with_release(line):
             return await laptop.type(f"export PYTHONPATH={shlex.quote(f'{code}:{code}/agents')}; {line}")
 
+        async def stored_format():
+            await type_with_release("orchestra snapshot save now.snapshot")
+            return format_of(store_in_backup(laptop.home / "now.snapshot"), "the fleet's store")
+
+        wheel = last_releases_wheel(laptop.home)
         (laptop.home / "fleet.yaml").write_text(INVENTORY % ", ".join(machines.names))
         (laptop.home / "more.yaml").write_text(INGRESS_AND_CALLER)
         (laptop.home / "writer.py").write_text(WRITER)
-        await type_with_release("orchestra fleet up -f fleet.yaml && orchestra create configmap written")
+        await type_with_release(f"orchestra fleet up -f fleet.yaml --release {wheel.name}")
+        await type_with_release("orchestra create configmap written")
         await type_with_release(f"orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
         await type_with_release(f"orchestra apply -f more.yaml && {CALLER_RUNS}")
         assert await laptop.releases() == dict.fromkeys(machines.names, LAST_RELEASE)
@@ -88,12 +112,22 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         async with Load(targets, 2, 0.05) as load, Load(targets, 2, 0.05, keep_alive=True, tally=load.tally):
             writing = asyncio.create_task(type_with_release("python writer.py"))
             try:
+                assert await stored_format() == 0
                 said = await laptop.type("orchestra fleet upgrade")
+                await until(stored_format, lambda found: found == STORE_FORMAT)
+                assert await laptop.type(PODS) == pods
+                await laptop.type(f"orchestra fleet upgrade --to {wheel.name} --settle 0s")
+                assert await laptop.releases() == dict.fromkeys(machines.names, LAST_RELEASE)
+                assert await stored_format() == STORE_FORMAT
             finally:
                 (laptop.home / "end").touch()
                 writes = Counter((await writing).split())
             assert await laptop.type(PODS) == pods
-            await laptop.type(f"orchestra rollout restart deployment/web && {ROLLED_OUT}")
+            # The last release's controllers work on the migrated store, and the next upgrade keeps their pods.
+            await type_with_release(f"orchestra rollout restart deployment/web && {ROLLED_OUT}")
+            pods = await until(lambda: laptop.type(PODS), lambda now: now.count("\n") == pods.count("\n"))
+            await laptop.type("orchestra fleet upgrade --settle 0s")
+            assert await laptop.type(PODS) == pods
 
         assert said.count(f"runs {__version__}") == len(machines.names)
         calls = await laptop.type(CALLS)
@@ -105,8 +139,8 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
         for name in machines.names:
             assert "cannot unpack" not in machines.run(name, "cat /var/log/orchestra-agent.log")
         assert set(calls.splitlines()) == {"200"}
-        # A write may lose its response when its master stops, which each of the three does once.
-        assert writes.pop("unanswered", 0) <= 3
+        # A write may lose its response when its master stops, which each of the three does twice.
+        assert writes.pop("unanswered", 0) <= 6
         assert len(writes) > 20
         stored = await type_with_release("orchestra get configmap written -o json")
         assert [key for key in writes if f'"{key}"' not in stored] == []

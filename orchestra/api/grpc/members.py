@@ -20,6 +20,7 @@ from orchestra.base.errors import (
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader, LeaderElection
+from orchestra.store.mvcc.store_format import format_of
 from orchestra.store.replication.health import MemberCondition
 from orchestra.store.replication.membership import (
     ChangeUnderWay,
@@ -115,7 +116,8 @@ class Members:
         """Returns all members, according to this member's possibly stale state."""
         leader = self._member.leader
         active = self._member.active_member_ids()
-        response = api.MembersResponse(cluster=self._member.cluster_id)
+        store_format = format_of(self._member.store.machine, "the cluster's store")
+        response = api.MembersResponse(cluster=self._member.cluster_id, store_format=store_format)
         conditions = self._conditions()
         for info in self._member.membership():
             member = response.members.add(

@@ -13,6 +13,7 @@ from orchestra.aio.backoff import Backoff
 from orchestra.base.errors import (
     AlreadyExists,
     ApiError,
+    NewerFormat,
     NotSupported,
     OrchestraError,
     PreconditionFailed,
@@ -24,6 +25,7 @@ from orchestra.master.settings import MasterSettings
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.certificates import pinned_authority
+from orchestra.store.mvcc.store_format import STORE_FORMAT
 from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.membership import MemberInfo, encode_membership
 from orchestra.store.replication.storage.bootstrap import Bootstrap
@@ -53,6 +55,8 @@ async def join_cluster(settings: MasterSettings, keys: MasterKeys) -> Bootstrap:
     credentials = Credentials(tls.authorities, tls.certificate, tls.key) if tls else Credentials()
     async with Client(",".join(settings.join), retry_seconds=JOIN_SECONDS, credentials=credentials) as client:
         answer = await _warn_if_slow(client, client.members(timeout=JOIN_SECONDS))
+        if answer.store_format > STORE_FORMAT:
+            raise NewerFormat(f"the cluster at {client.target}", answer.store_format, STORE_FORMAT)
         own = _find_member(answer, settings.name)
         if own is None:
             answer = await _add(client, settings)

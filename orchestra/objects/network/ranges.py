@@ -39,7 +39,7 @@ POOL: Final = "orchestra.dev/load-balancer-pool"
 # The previous values of POOL, kept while Services still have addresses from them. Otherwise such an address
 # would look as if another load balancer controller, such as MetalLB, had assigned it.
 FORMER_POOL: Final = "orchestra.dev/former-load-balancer-pool"
-# Which traffic between nodes is encrypted. A cluster from before 0.6.0 lacks it.
+# Which traffic between nodes is encrypted. Without it, none is.
 ENCRYPTION: Final = "orchestra.dev/encryption"
 # The range of the mesh addresses. Unless a flag sets it, the masters choose it when they first need a mesh.
 MESH_CIDR: Final = "orchestra.dev/mesh-cidr"

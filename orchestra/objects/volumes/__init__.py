@@ -155,8 +155,8 @@ def is_external(storage_class: "storage.StorageClass") -> bool:
 def storage_class_name_of(obj: storage.PersistentVolumeClaim | storage.PersistentVolume) -> str:
     """Returns the name of the StorageClass of a claim or a volume, or "" if it has none.
 
-    The field takes precedence over the annotation, because Orchestra 0.4.0 stored the default class in the
-    field even if the annotation was present.
+    Unlike in Kubernetes, the field takes precedence over the annotation. A stored claim whose classes differ
+    has a volume of the field's class.
     """
     return obj.spec.storageClassName or obj.metadata.annotations.get(CLASS_ANNOTATION, "")
 

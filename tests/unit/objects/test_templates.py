@@ -5,7 +5,7 @@ import pytest
 from orchestra.objects.codec import from_json
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.templates import template_of
-from orchestra.objects.workloads.templates import forget_copied_requests, same_template
+from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
 
 
@@ -40,21 +40,3 @@ def test_templates_of_equal_pods_are_the_same():
     assert same_template(template(limits={"cpu": "1"}), copied)
     assert not same_template(template(limits={"cpu": "2"}), copied)
     assert not same_template(template(limits={"cpu": "1"}, requests={"cpu": "500m"}), copied)
-
-
-@pytest.mark.parametrize(
-    ("new", "stated", "kept"),
-    [
-        ({"limits": {"cpu": "500m"}, "requests": {"cpu": "1"}}, {"limits": {"cpu": "500m"}}, {}),
-        ({"limits": {"cpu": "2"}, "requests": {"cpu": "1"}}, {"limits": {"cpu": "2"}}, {}),
-        ({"requests": {"cpu": "1"}}, {}, {}),
-        ({"limits": {"cpu": "1"}, "requests": {"cpu": "1"}}, {"limits": {"cpu": "1"}}, {"cpu": "1"}),
-        ({"limits": {"cpu": "2"}, "requests": {"cpu": "1"}}, {"limits": {"cpu": "2"}, "requests": {"cpu": "1"}}, {"cpu": "1"}),
-        ({"limits": {"cpu": "2"}, "requests": {"cpu": "250m"}}, {"limits": {"cpu": "2"}}, {"cpu": "250m"}),
-    ],
-    ids=["lowered", "raised", "removed", "unchanged", "stated", "another"],
-)  # fmt: skip
-def test_request_copied_from_changed_limit_is_dropped(new, stated, kept):
-    changed = template(**new)
-    forget_copied_requests(changed, template(limits={"cpu": "1"}, requests={"cpu": "1"}), template(**stated))
-    assert requests(changed) == kept

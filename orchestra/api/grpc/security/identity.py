@@ -198,7 +198,7 @@ class IdentityService:
         ):
             return pb.TokenResponse()
         if node and pod is not None and not request.audiences:
-            # Automounting usually adds a projected volume, but the pods of Orchestra 0.4.0 lack it.
+            # Automounting usually adds a projected volume, but admission cannot add one to a pod that runs.
             is_wanted = wants_token(pod.spec, account) or await pod_has_audience(self._objects, pod, "")
             if not is_wanted:
                 raise Forbidden(f'the pod "{request.pod}" mounts no token of ServiceAccount "{name}"')

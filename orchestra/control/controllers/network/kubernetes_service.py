@@ -98,7 +98,7 @@ class KubernetesServiceReconciler:
             spec = core.ServiceSpec(clusterIP=address, ports=[port])
             await self._writes.create(key, core.Service(metadata=_metadata(), spec=spec))
         elif service.spec.selector or not _LABELS.items() <= dict(service.metadata.labels).items():
-            # A user has created this Service, which was possible up to Orchestra 0.3.0. Leave it unchanged.
+            # A user has created this Service, or given it a selector. Leave it unchanged.
             return DONE
         elif service.spec.clusterIP != address:
             # The Service range has changed, but a cluster IP is immutable. The next reconcile creates the

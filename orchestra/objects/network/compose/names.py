@@ -29,8 +29,8 @@ class ServiceNames(NamedTuple):
     links: Mapping[str, str] = {}
     # Those of the service's networks that are external or have an explicit name.
     shared: Sequence[str] = ()
-    # Whether the service also resolves the names that Docker would hide from it. Up to 0.6.0 all services
-    # did, and a project that has run since then may depend on it.
+    # Whether the service also resolves the names that Docker would hide from it. It is set in a project
+    # that was first deployed without COMPOSE_NAMES, and so may depend on them.
     sees_all_services: bool = False
 
 

@@ -10,7 +10,7 @@ from orchestra.pb import core
 
 
 class ProjectSettings(NamedTuple):
-    # False for a project that a release up to 0.6.0 has last deployed. It keeps all its connections.
+    # False if no Service has COMPOSE_NAMES. Until its next deployment, it keeps all its connections.
     is_separated: bool = True
     # These two sum up the fields of `ServiceNames`.
     shared: frozenset[str] = frozenset()

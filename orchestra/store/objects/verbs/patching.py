@@ -21,7 +21,6 @@ from orchestra.objects.codec.problems import UNKNOWN
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.requests import check_same_name, wrong_kind
-from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
@@ -36,7 +35,6 @@ from orchestra.objects.patches import (
 )
 from orchestra.objects.patches.operations import unknown_operation_fields
 from orchestra.objects.strategies.secret import fold_string_data
-from orchestra.objects.workloads.templates import forget_copied_requests
 from orchestra.pb import core
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
@@ -375,20 +373,4 @@ def three_way_merged(
     if resource is not None:
         # For a custom object, this restores the apiVersion and kind that `_decode_manifest` has left out.
         resource.set_type_fields(new)
-    _forget_copied_requests(new, current, manifest)
     return new
-
-
-def _forget_copied_requests(new: ApiObject, current: ApiObject, manifest: Mapping[str, Any]) -> None:
-    """Removes resource requests that were only defaulted from limits, if those limits now change.
-
-    Earlier releases of Orchestra copied a pod template's limits into its missing requests. Such a request
-    would exceed a lowered limit, and so make the object invalid. Requests that the manifest states are kept.
-    """
-    template = template_of(new)
-    old = template_of(current)
-    if template is None or old is None:
-        return
-    manifest_template = template_of(decode(type(new), _without_type(manifest), strict=False).message)
-    if manifest_template is not None:
-        forget_copied_requests(template, old, manifest_template)
