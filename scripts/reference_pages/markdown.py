@@ -13,12 +13,12 @@ class IncompleteSource(Exception):
 
 @cache
 def product_sources() -> dict[str, str]:
-    """Returns the text of the product's modules, by their path in the repository."""
+    """Returns the text of the product's modules, by path, without the migrations and their obsolete names."""
     paths = (path for folder in ("orchestra", "agents") for path in sorted((ROOT / folder).rglob("*.py")))
     return {
         path.relative_to(ROOT).as_posix(): path.read_text(encoding="utf-8")
         for path in paths
-        if "_pb2" not in path.name
+        if "_pb2" not in path.name and "migrations" not in path.relative_to(ROOT).parts
     }
 
 

@@ -20,6 +20,7 @@ from orchestra.base.errors import (
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader, LeaderElection
+from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.store_format import format_of
 from orchestra.store.replication.health import MemberCondition
 from orchestra.store.replication.membership import (
@@ -56,6 +57,8 @@ _API_ERRORS: Final[Mapping[type[MembershipRefused], Callable[[str], ApiError]]] 
 
 class StoreMember(Protocol):
     """The part of orchestra.store.replication.member.Member that is used here."""
+
+    store: LocalStore
 
     @property
     def cluster_id(self) -> str: ...
