@@ -23,7 +23,7 @@ class CelType:
     fields: the types of an object's fields.
     """
 
-    __slots__ = ("_fields", "is_generic", "kind", "name", "params", "size")
+    __slots__ = ("_fields", "depth", "is_generic", "kind", "name", "params", "size")
 
     def __init__(
         self,
@@ -39,10 +39,13 @@ class CelType:
         # The number of types that this one consists of, including itself: 3 for `map(string, int)`. The type
         # checker rejects an expression for which it gets too large.
         self.size = 1
+        # The levels of its type arguments: 2 for `list(list(int))`.
+        self.depth = 0
         # Whether it is or contains a type variable.
         self.is_generic = kind == "parameter"
         for param in params:
             self.size += param.size
+            self.depth = max(self.depth, param.depth + 1)
             self.is_generic |= param.is_generic
 
     @property

@@ -35,6 +35,9 @@ from orchestra.objects.cel.values import TypeValue, Uint
 # short chain of `.map(x, {x: x})` would be too costly to check, since each call doubles the size of the type.
 _TYPE_SIZE_MAX: Final = 256
 _STEPS_MAX: Final = 200_000
+# The limit on a node's depth plus its type's. The recursion over a type runs on top of that over the tree.
+_DEPTH_MAX: Final = 290
+_TOO_COMPLEX: Final = "expression is too complex: its types are too large"
 # No declared name has more parts. Looking up every prefix of a long chain would take quadratic time.
 _NAME_PARTS_MAX: Final = 8
 
@@ -106,7 +109,7 @@ class _Bindings:
             elif final:
                 return DYN
         if of_type.size > _TYPE_SIZE_MAX or self._steps > _STEPS_MAX:
-            raise CompileError("expression is too complex: its types are too large")
+            raise CompileError(_TOO_COMPLEX)
         return of_type
 
     def unify(self, actual: Sequence[CelType], expected: Sequence[CelType]) -> bool:
@@ -197,9 +200,11 @@ class _Checker:
         self._extensions = extensions
         # The types of the loop variables and accumulators of the enclosing folds.
         self._locals: dict[str, CelType] = {}
+        self._depth = 0
 
     def check(self, node: ExprNode) -> CelType:
         """Sets and returns the type of a node, after checking its children."""
+        self._depth += 1
         match node.kind:
             case "const":
                 node_type = _LITERAL_TYPES[type(node.value)]
@@ -227,6 +232,9 @@ class _Checker:
                 node_type = self._check_fold(node)
             case _:
                 node_type = self._check_message(node)
+        self._depth -= 1
+        if self._depth + node_type.depth > _DEPTH_MAX:
+            raise CompileError(_TOO_COMPLEX)
         node.type = self.bindings.substitute(node_type)
         return node.type
 

@@ -88,6 +88,7 @@ def test_a_deep_value_is_an_error() -> None:
         ("'" + "\\'" * 49_000, "token recognition error"),
         ("[" + "1," * 5001 + "]", "may have 5000 operators"),
         (doubled("1", "{x: x}"), "its types are too large"),
+        (f"{'[' * 150}{']' * 150}.all(x, {'dyn(' * 240}x == x{')' * 241}", "its types are too large"),
         ("@" * 50_000, "Syntax error"),
         ("x" * 50_000, "undeclared reference"),
     ],
