@@ -20,7 +20,7 @@ BUSY = Unavailable("the store cannot answer now", retry_after_ms=10)
 Answer = Callable[[Any], AsyncGenerator[Any, None]]
 
 
-class Scripted(api_grpc.ObjectsServicer):
+class Scripted(api_grpc.ObjectsServicer, api_grpc.ClusterServicer):
     """Answers each call with the next item of a list: an error or a response."""
 
     def __init__(self, *answers: Any) -> None:
@@ -48,6 +48,9 @@ class Scripted(api_grpc.ObjectsServicer):
     async def List(self, request: Any, context: Any) -> Any:
         return await self._one(request)
 
+    async def Version(self, request: Any, context: Any) -> Any:
+        return await self._one(request)
+
     async def Watch(self, request: Any, context: Any) -> AsyncGenerator[Any, None]:
         for answer in self._next(request):
             if isinstance(answer, ApiError):
@@ -60,6 +63,7 @@ class Scripted(api_grpc.ObjectsServicer):
 async def client_of(scripted: Scripted) -> AsyncIterator[Client]:
     server = RpcServer()
     server.add(api.DESCRIPTOR.services_by_name["Objects"], scripted)
+    server.add(api.DESCRIPTOR.services_by_name["Cluster"], scripted)
     port = await server.start("127.0.0.1:0")
     try:
         async with Client(f"127.0.0.1:{port}", retry_seconds=5) as client:
@@ -81,6 +85,13 @@ async def told(client: Client, count: int, **how: Any) -> list[tuple[str, str]]:
     async with asyncio.timeout(DEADLINE_SECONDS), client.watch("pods", **how) as watch:
         events = [await anext(watch) for _ in range(count)]
     return [(event.type, event.obj.metadata.name) for event in events]
+
+
+async def test_a_master_that_announces_its_release_is_not_asked_for_it() -> None:
+    scripted = Scripted(wrap(pod("web")))
+    async with client_of(scripted) as client:
+        await client.create(pod("web"))
+    assert [type(each) for each in scripted.requests] == [api.CreateRequest]
 
 
 async def test_a_read_is_retried() -> None:
