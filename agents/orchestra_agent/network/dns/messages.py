@@ -17,7 +17,7 @@ import dns.name
 import dns.opcode
 import dns.rcode
 import dns.wire
-from dns.flags import AA, CD, DO, QR, RA, RD, TC
+from dns.flags import EDNSFlag, Flag
 from dns.rcode import Rcode
 from dns.rdata import GenericRdata, Rdata
 from dns.rdatatype import RdataType
@@ -39,6 +39,9 @@ HEADER_BYTES: Final = 12
 PLAIN_UDP_BYTES = 512
 EDNS_BYTES = 1232
 TCP_BYTES = 65535
+# Arithmetic with the enums would take a tenth of a query's time.
+AA, CD, QR, RA, RD, TC = map(int, (Flag.AA, Flag.CD, Flag.QR, Flag.RA, Flag.RD, Flag.TC))
+DO: Final = int(EDNSFlag.DO)
 _TRUNCATED_REPLY: Final = QR | TC
 # The size of an OPT record without options.
 _OPT_BYTES = 11
@@ -268,7 +271,7 @@ def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
     renderer.compress = _Offsets()
     renderer.add_question(query.name, query.question.type, query.class_)
     # Records with the question's name point to the question, so the client sees the case that it has sent.
-    if query.question.name:
+    if query.name.labels[:-1] != query.question.name:
         renderer.compress[absolute(query.question.name)] = HEADER_BYTES
     renderer.reserve(0 if query.edns_version is None else _OPT_BYTES)
     try:
