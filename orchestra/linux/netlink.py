@@ -1,8 +1,8 @@
 """A small netlink client: sends requests to the kernel, and receives its notifications.
 
 This module handles what all netlink protocols share: message headers, attributes and errors. Its callers
-build the message bodies. The library pyroute2 is not used, because it would add 12 MB to the agent for only a
-dozen types of messages.
+build the message bodies. The library pyroute2 is not used, because it would slow a pod's start by a fifth:
+see docs/reference/performance.md.
 
 A parameter named `kind` is the numeric type of a message or an attribute. Source: netlink(7).
 """
