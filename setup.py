@@ -95,6 +95,8 @@ def dependencies() -> list[str]:
         "apprise>=2.5,<3; sys_platform == 'linux'",
         # For cluster DNS and DNS-01 challenges. This release limits the chains of compression pointers.
         "dnspython>=2.9.2,<3; sys_platform == 'linux'",
+        # It encodes the metrics of masters and agents, and is pure Python under Apache and BSD licences.
+        "prometheus-client>=0.27,<1; sys_platform == 'linux'",
         "h11>=0.16,<1",
         "aiohttp>=3.12,<4",
         "aiohttp-socks>=0.12,<1",

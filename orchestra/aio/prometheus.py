@@ -1,51 +1,72 @@
-"""Serves the metrics of a master or an agent to Prometheus, in its text format.
+"""Collects the metrics of a master or an agent, and serves them to Prometheus.
 
-This module is imported only when metrics are needed.
-Source: Prometheus, "Exposition formats", text format 0.0.4.
+The code that a metric describes keeps plain numbers, and adds them to the `Metrics` of each scrape. So there is
+no global registry, and prometheus-client, which encodes them, is not imported before the first scrape.
 """
 
 import asyncio
 import contextlib
-import os
-import resource
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from itertools import accumulate, chain
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from itertools import accumulate, groupby
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
+from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.channel import check_address
+from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.base.steps import batches
 from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 
 if TYPE_CHECKING:
+    from prometheus_client import Metric
+
     from orchestra.aio.http1 import RequestHead, ServerConnection
 
 log = get_logger("metrics")
 
-_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 _REQUEST_BYTES_MAX = 16 << 10
 _REQUEST_TIMEOUT_SECONDS = 5.0
 _RESPONSE_TIMEOUT_SECONDS = 10.0
 _SCRAPES_MAX = 8
+# How many series are encoded in one step. For histograms, that takes a few milliseconds.
+_SERIES_PER_STEP = 20
+
+
+Kind = Literal["gauge", "counter", "histogram"]
+
+
+class Series(NamedTuple):
+    labels: Mapping[str, str]
+    # For a histogram, the sum of the observed values.
+    value: float
+    # A histogram's upper bounds, each with its cumulative count.
+    buckets: Sequence[tuple[str, float]] = ()
+
+
+class Family(NamedTuple):
+    kind: Kind
+    help: str
+    series: list[Series]
 
 
 class Metrics:
-    """The samples of one scrape, grouped by metric family as the format requires."""
+    """The series of one scrape. With `timestamp`, each sample has that Unix time."""
 
-    def __init__(self) -> None:
-        # The lines of each family: its help, its type, and then its samples.
-        self.families: dict[str, list[str]] = {}
-        # Families that replace those of the same name for a scraper that was set up for Kubernetes. `text`
-        # leaves them out.
+    def __init__(self, timestamp: float | None = None) -> None:
+        self._timestamp = timestamp
+        self._has_process_metrics = False
+        self.families: dict[str, Family] = {}
+        # Families that replace those of the same name for a scraper that was set up for Kubernetes. They are
+        # not encoded.
         self.for_kubernetes: Metrics | None = None
 
     def gauge(self, name: str, help_: str, value: float, /, **labels: str) -> None:
-        """Adds a sample of a gauge. The family's help text is that of its first sample."""
-        self.add("gauge", name, help_, value, label_pairs(labels))
+        self.add("gauge", name, help_, Series(labels, value))
 
     def counter(self, name: str, help_: str, value: float, /, **labels: str) -> None:
-        """Adds a sample of a counter."""
-        self.add("counter", name, help_, value, label_pairs(labels))
+        self.add("counter", name, help_, Series(labels, value))
 
     def histogram(
         self,
@@ -62,75 +83,81 @@ class Metrics:
         `counts` is not cumulative. It has one count for each bucket, and a last one for values above all
         bounds.
         """
-        lines = self._family("histogram", name, help_)
-        pairs = label_pairs(labels)
-        start = f"{name}_bucket{{{pairs}," if pairs else f"{name}_bucket{{"
-        for bound, count in zip((*bounds, "+Inf"), accumulate(counts), strict=True):
-            lines.append(f'{start}le="{bound}"}} {count}')
-        lines += _sample(f"{name}_sum", pairs, total), _sample(f"{name}_count", pairs, sum(counts))
+        buckets = list(zip((*map(str, bounds), "+Inf"), accumulate(counts), strict=True))
+        self.add("histogram", name, help_, Series(labels, total, buckets))
 
-    def add(self, kind: str, name: str, help_: str, value: float, pairs: str) -> None:
-        """Adds a sample of a "gauge" or a "counter". `pairs` is from `label_pairs`, and can be reused."""
-        self._family(kind, name, help_).append(_sample(name, pairs, value))
+    def add(self, kind: Kind, name: str, help_: str, series: Series) -> None:
+        """A family has the kind and the help text of its first series."""
+        if name not in self.families:
+            self.families[name] = Family(kind, help_, [])
+        self.families[name].series.append(series)
 
-    def _family(self, kind: str, name: str, help_: str) -> list[str]:
-        lines = self.families.get(name)
-        if lines is None:
-            lines = self.families[name] = [f"# HELP {name} {help_}", f"# TYPE {name} {kind}"]
-        return lines
+    def add_process_metrics(self) -> None:
+        """Adds the standard `process_*` metrics."""
+        self._has_process_metrics = True
 
-    def text(self, timestamp_ms: int | None = None) -> str:
-        """Returns all samples in the text format, each with the Unix time `timestamp_ms` if that is given."""
-        lines = [*chain.from_iterable(self.families.values())]
-        if timestamp_ms is not None:
-            lines = [line if line.startswith("#") else f"{line} {timestamp_ms}" for line in lines]
-        return "\n".join([*lines, ""])
+    def text(self) -> str:
+        """Returns the text format. It blocks, unlike `encode`."""
+        return b"".join(self._pieces()).decode()
+
+    async def encode(self) -> bytes:
+        """Returns the text format, and yields to the event loop meanwhile."""
+        await import_in_thread("prometheus_client.core")
+        pieces = []
+        for piece in self._pieces():
+            pieces.append(piece)
+            await yield_if_due(for_response=True)
+        return b"".join(pieces)
+
+    def _pieces(self) -> Iterator[bytes]:
+        from prometheus_client import ProcessCollector, generate_latest
+
+        for name, family in self.families.items():
+            # One of the library's families has the same label names in all its series.
+            runs = groupby(family.series, key=lambda series: series.labels.keys())
+            parts = (part for _, run in runs for part in batches(run, _SERIES_PER_STEP))
+            for index, part in enumerate(parts):
+                text = generate_latest(_Part(name, family._replace(series=part), self._timestamp))
+                help_line, type_line, samples = text.split(b"\n", 2)
+                if index == 0:
+                    # `_Part` passes a counter off as a gauge.
+                    type_line = type_line.rpartition(b" ")[0] + b" " + family.kind.encode()
+                    yield help_line + b"\n" + type_line + b"\n"
+                yield samples
+        if self._has_process_metrics:
+            yield generate_latest(ProcessCollector(registry=None))
 
 
-def label_pairs(labels: Mapping[str, str]) -> str:
-    """Formats labels as they appear between the braces of a sample."""
-    return ",".join(f'{key}="{_escaped(text)}"' for key, text in labels.items())
+class _Part(NamedTuple):
+    """A collector for prometheus-client, with some series of one family."""
 
+    name: str
+    family: Family
+    timestamp: float | None
 
-def _escaped(text: str) -> str:
-    # This is several times faster than `str.translate`.
-    return text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    def collect(self) -> "list[Metric]":
+        from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
 
-
-def _sample(name: str, pairs: str, value: float) -> str:
-    return f"{name}{{{pairs}}} {value}" if pairs else f"{name} {value}"
-
-
-def _process_stat() -> list[str]:
-    """Returns the fields of /proc/self/stat after the command. Index 0 is field 3 of proc_pid_stat(5)."""
-    with open("/proc/self/stat") as stat:
-        return stat.read().rpartition(")")[2].split()
+        kind, help_, series = self.family
+        label_names = list(series[0].labels)
+        if kind == "histogram":
+            histograms = HistogramMetricFamily(self.name, help_, labels=label_names)
+            for labels, total, buckets in series:
+                histograms.add_metric([labels[key] for key in label_names], buckets, total, self.timestamp)
+            return [histograms]
+        # Counters too, because the library would append `_total` to names such as `kubelet_evictions`.
+        gauges = GaugeMetricFamily(self.name, help_, labels=label_names)
+        for labels, value, _ in series:
+            gauges.add_metric([labels[key] for key in label_names], value, self.timestamp)
+        return [gauges]
 
 
 def process_start_seconds() -> float:
     """Returns the Unix time at which this process has started."""
-    with open("/proc/stat") as system_stat:
-        boot_time = next(int(line.split()[1]) for line in system_stat if line.startswith("btime"))
-    return boot_time + int(_process_stat()[19]) / os.sysconf("SC_CLK_TCK")
+    from prometheus_client import ProcessCollector
 
-
-def add_process_metrics(metrics: Metrics) -> None:
-    """Adds metrics of this process, with the names that Prometheus' client libraries use."""
-    ticks_per_second = os.sysconf("SC_CLK_TCK")
-    page_bytes = os.sysconf("SC_PAGE_SIZE")
-    fields = _process_stat()
-    user_ticks, system_ticks = map(int, fields[11:13])
-    virtual_bytes, resident_pages = map(int, fields[20:22])
-    cpu_seconds = (user_ticks + system_ticks) / ticks_per_second
-    metrics.counter("process_cpu_seconds_total", "CPU time spent, in seconds.", cpu_seconds)
-    metrics.gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident_pages * page_bytes)
-    metrics.gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", virtual_bytes)
-    metrics.gauge(
-        "process_start_time_seconds", "Start of the process, in Unix time.", process_start_seconds()
-    )
-    metrics.gauge("process_open_fds", "Open file descriptors.", len(os.listdir("/proc/self/fd")))
-    max_fds = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    metrics.gauge("process_max_fds", "The limit on open file descriptors.", max_fds)
+    families = ProcessCollector(registry=None).collect()
+    return next(each.samples[0].value for each in families if each.name == "process_start_time_seconds")
 
 
 def add_build_info(metrics: Metrics) -> None:
@@ -187,10 +214,10 @@ async def _build_response(
     if request.target.partition("?")[0] != "/metrics":
         return http.text(404, "metrics are at /metrics")
     try:
-        body = (await read()).text().encode()
+        body = await (await read()).encode()
     except OrchestraError as error:
         return http.text(503, str(error))
     except Exception as error:  # noqa: BLE001 - a failed scrape must not look like a stopped server
         log.error("cannot collect metrics", cause=error)
         return http.text(500, "see the log")
-    return http.response(200, {"Content-Type": _CONTENT_TYPE}, body)
+    return http.response(200, {"Content-Type": CONTENT_TYPE}, body)

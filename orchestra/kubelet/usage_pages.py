@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from orchestra.aio.prometheus import Metrics, label_pairs
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.aio.prometheus import Kind, Metrics, Series
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import format_seconds, format_time
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
@@ -136,7 +136,7 @@ class KubeletPages:
     def __init__(self, node: str, pods: Iterable[core.Pod], stats: metrics.NodeStats, now_ns: int) -> None:
         self._node = node
         self._pods = {pod.metadata.uid: pod for pod in pods}
-        self._now_ms = now_ns // NS_PER_MS
+        self._now_seconds = now_ns / NS_PER_SECOND
         self._now = format_seconds(now_ns // NS_PER_SECOND)
         # `_values[uid][container]` and `_interfaces[uid][interface]` have the counters of a pod's container
         # or interface. `_values[uid][""]` has the pod's totals. The UID "" stands for the node: it has totals
@@ -187,9 +187,9 @@ class KubeletPages:
             result.append(pod)
         return result
 
-    def resource(self) -> str:
+    def resource(self) -> Metrics:
         """Returns /metrics/resource. metrics-server needs the timestamps of its samples for rates."""
-        page = Metrics()
+        page = Metrics(timestamp=self._now_seconds)
         _add_samples(page, "node", _RESOURCE_SERIES, self._values[""][""], {})
         for uid, pod in self._pods.items():
             labels = {"namespace": pod.metadata.namespace, "pod": pod.metadata.name}
@@ -204,9 +204,9 @@ class KubeletPages:
                     )
                 else:
                     _add_samples(page, "pod", _RESOURCE_SERIES, values, labels)
-        return page.text(timestamp_ms=self._now_ms)
+        return page
 
-    def cadvisor(self) -> str:
+    def cadvisor(self) -> Metrics:
         """Returns /metrics/cadvisor.
 
         The labels `image` and `name` are empty for a pod's totals. Common PromQL queries rely on that.
@@ -248,7 +248,7 @@ class KubeletPages:
                     interface_values,
                     {**labels, **sandbox, "interface": name},
                 )
-        return page.text()
+        return page
 
     def summary(self, *, only_cpu_and_memory: bool = False) -> dict[str, Any]:
         """Returns /stats/summary."""
@@ -358,10 +358,9 @@ def _add_samples(
     labels: Mapping[str, str],
 ) -> None:
     """Adds a sample for each counter of `series` that is in `values`. Nanoseconds become seconds."""
-    pairs = label_pairs(labels)
     for key, (name, help_) in series.items():
         if key in values:
             # Despite its name, cAdvisor's `fs_inodes_total` is a gauge.
-            kind = "counter" if name.endswith("_total") and key != "fs_inodes" else "gauge"
+            kind: Kind = "counter" if name.endswith("_total") and key != "fs_inodes" else "gauge"
             value = values[key] / NS_PER_SECOND if key.endswith("_ns") else values[key]
-            page.add(kind, f"{prefix}_{name}", help_, value, pairs)
+            page.add(kind, f"{prefix}_{name}", help_, Series(labels, value))

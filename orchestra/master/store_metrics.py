@@ -4,7 +4,7 @@ The port 2381, which serves them, needs no credentials, as with kubeadm, so thes
 and no value of the store.
 """
 
-from orchestra.aio.prometheus import Metrics, add_process_metrics
+from orchestra.aio.prometheus import Metrics
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
@@ -37,7 +37,7 @@ def store_metrics(member: Member, transport: GrpcTransport | None) -> Metrics:
     )  # fmt: skip
     if transport is not None:
         _add_peers(metrics, transport)
-    add_process_metrics(metrics)
+    metrics.add_process_metrics()
     return metrics
 
 

@@ -13,6 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
+from orchestra.aio.prometheus import Metrics
 from orchestra.kubelet import usage_pages
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as pb
@@ -120,6 +121,9 @@ def metrics_page() -> str:
         if "orchestra.aio.prometheus" in text or path == "orchestra/aio/prometheus.py":
             section = next(name for prefix, name in _SECTIONS.items() if path.startswith(prefix))
             sections[section] += metrics_in(path, text)
+    process = Metrics()
+    process.add_process_metrics()
+    sections[_BOTH] += _scraped(process.text())
     blocks = [
         "[Monitoring](../how-to/monitoring.md) shows how to scrape these metrics with Prometheus. Some, such as those\n"
         'of webhooks and backups, appear only once that feature is in use. A "whether" gauge is 1 for yes and 0 for no.'
@@ -127,7 +131,7 @@ def metrics_page() -> str:
     for section, introduction in _INTRODUCTIONS.items():
         blocks += [f"## {section}", introduction, _table(sections[section])]
     node = _sample_node()
-    for name, text in (("resource", node.resource()), ("cadvisor", node.cadvisor())):
+    for name, text in (("resource", node.resource().text()), ("cadvisor", node.cadvisor().text())):
         blocks += [
             f"## The kubelet's /metrics/{name}",
             "An agent serves these in [the kubelet's API](kubelet-api.md), and leaves out what it cannot measure.",

@@ -80,7 +80,7 @@ async def test_a_change_of_leader_keeps_the_connection_and_exchanges_no_pod() ->
                 await new.lead_with_full_caches(every)
                 await connected(new)
             assert (node.connections, node.ordered, len(node.pods.running)) == (1, ["a", "b"], 2)
-            assert (await two.server.metrics()).text().count("\norchestra_agents_held 1\n") == 1
+            assert (await two.server.metrics()).text().count("\norchestra_agents_held 1.0\n") == 1
             assert not list(one.server.hub.reachability.detours())
             assert not one.server.hub.reachability.relaying_masters()
 

@@ -43,7 +43,7 @@ async def test_an_agents_metrics(tmp_path: Path) -> None:
             await seen(master, "busy", lambda found: found.status.phase == "Running")
             status, body = await ask(port)
             found = samples(body)
-            labels = '{namespace="default",pod="busy",container="main"}'
+            labels = '{container="main",namespace="default",pod="busy"}'
             assert status == 200
             assert f"container_memory_working_set_bytes{labels}" in found
             assert found["kubelet_running_pods"] == 1
@@ -59,10 +59,10 @@ async def test_a_masters_metrics() -> None:
         async with serve_metrics("127.0.0.1:0", master.server.metrics) as port:
             found = samples((await ask(port))[1])
     service = 'grpc_service="orchestra.api.v1.Objects"'
-    assert found[f'grpc_server_handled_total{{{service},grpc_method="Create",grpc_code="OK"}}'] == 1
+    assert found[f'grpc_server_handled_total{{grpc_code="OK",grpc_method="Create",{service}}}'] == 1
     assert found['apiserver_storage_objects{resource="pods"}'] == 1
-    assert found['kube_pod_status_phase{namespace="default",pod="p",phase="Pending"}'] == 1
-    assert found['kube_pod_status_phase{namespace="default",pod="p",phase="Running"}'] == 0
+    assert found['kube_pod_status_phase{namespace="default",phase="Pending",pod="p"}'] == 1
+    assert found['kube_pod_status_phase{namespace="default",phase="Running",pod="p"}'] == 0
     assert found["etcd_server_is_leader"] == 1
 
 
@@ -75,7 +75,7 @@ async def test_other_paths_and_methods_are_refused() -> None:
     async with serve_metrics("127.0.0.1:0", read) as port:
         assert await ask(port) == (
             200,
-            '# HELP a b\n# TYPE a gauge\na{said="back\\\\slash \\"quote\\"\\n"} 1\n',
+            '# HELP a b\n# TYPE a gauge\na{said="back\\\\slash \\"quote\\"\\n"} 1.0\n',
         )
         assert (await ask(port, "GET / HTTP/1.1"))[0] == 404
         assert (await ask(port, "POST /metrics HTTP/1.1"))[0] == 405

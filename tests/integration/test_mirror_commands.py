@@ -52,18 +52,18 @@ async def scrape(shell: Shell, revision: int) -> str:
 
 
 async def test_the_listing_the_doctor_and_the_metrics_say_whether_a_volume_is_redundant(shell: Shell) -> None:
-    labels = 'namespace="default",persistentvolumeclaim="data",persistentvolume="pvc-1"'
+    labels = 'namespace="default",persistentvolume="pvc-1",persistentvolumeclaim="data"'
     await create_volume(shell, "")
     text = await scrape(shell, await change(shell, RESYNCING))
-    assert f"orchestra_volume_redundant{{{labels}}} 0\n" in text
-    assert f'orchestra_volume_degraded_info{{{labels},reason="{RESYNCING}"}} 1\n' in text
+    assert f"orchestra_volume_redundant{{{labels}}} 0.0\n" in text
+    assert f'orchestra_volume_degraded_info{{{labels},reason="{RESYNCING}"}} 1.0\n' in text
     listed = await shell.good("volume ls")
     assert "b (behind)" in listed
     assert listed.endswith(f", not redundant: {RESYNCING}\n")
     assert f"claim default/data is not redundant: {RESYNCING}" in await problems(shell)
 
     text = await scrape(shell, await change(shell))
-    assert f"orchestra_volume_redundant{{{labels}}} 1\n" in text
+    assert f"orchestra_volume_redundant{{{labels}}} 1.0\n" in text
     assert "degraded" not in text
     assert (await shell("volume ls data"))[1].split() == [
         "NODE",

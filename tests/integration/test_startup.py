@@ -40,6 +40,7 @@ _UNUSED_LIBRARIES = {
     "h11",
     "joserfc",
     "lexicon",
+    "prometheus_client",
     "publicsuffixlist",
     "uuid",
     "yaml",

@@ -8,7 +8,7 @@ kube-apiserver or gRPC's libraries if it has the same meaning.
 from collections.abc import AsyncIterator
 from typing import Final
 
-from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics
+from orchestra.aio.prometheus import Metrics, add_build_info
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
@@ -86,7 +86,7 @@ async def master_metrics(
     info.add_metrics(metrics)
     if info.loop_monitor is not None:
         info.loop_monitor.add_metrics(metrics)
-    add_process_metrics(metrics)
+    metrics.add_process_metrics()
     add_build_info(metrics)
     return metrics
 

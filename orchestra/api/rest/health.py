@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
-from orchestra.aio.prometheus import Metrics
+from orchestra.aio.prometheus import CONTENT_TYPE, Metrics
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import RestCall, RestRoute
@@ -87,15 +87,14 @@ def adapt_to_kubernetes(metrics: Metrics, user_name: str) -> None:
     if not user_name.startswith(SERVICE_ACCOUNT_PREFIX):
         return
     own_namespace = user_name.removeprefix(SERVICE_ACCOUNT_PREFIX).partition(":")[0]
-    found = "\n".join(families.get("orchestra_kube_state_metrics_found", ()))
-    if any(f'namespace="{namespace}"' in found for namespace in (own_namespace, "kube-system")):
+    found = families.get("orchestra_kube_state_metrics_found")
+    if found and any(each.labels["namespace"] in (own_namespace, "kube-system") for each in found.series):
         for name in [name for name in families if name.startswith(_ALSO_SERVED_ELSEWHERE)]:
             del families[name]
 
 
 async def _scrape(metrics: Callable[[], Awaitable[Metrics]], call: RestCall) -> HttpResponse:
-    text = (await metrics()).text().encode()
-    return HttpResponse(200, (("content-type", "text/plain; version=0.0.4; charset=utf-8"),), text)
+    return HttpResponse(200, (("content-type", CONTENT_TYPE),), await (await metrics()).encode())
 
 
 async def _version(call: RestCall) -> HttpResponse:

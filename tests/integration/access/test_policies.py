@@ -61,7 +61,7 @@ async def test_a_level_names_itself_and_rejects_in_both_apis(tmp_path):
         async def dispatched():
             async with root.web.get("/metrics") as got:
                 text = await got.text()
-            return int(text.partition('dispatched_requests_total{priority_level="jail"} ')[2].split()[0])
+            return float(text.partition('dispatched_requests_total{priority_level="jail"} ')[2].split()[0])
 
         before = await dispatched()
         await master.client(credentials).list(CONFIG_MAP, "default")

@@ -9,6 +9,7 @@ from orchestra.hosts.local.addresses import free_ports
 from orchestra.master.backups.progress import KEY
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.scrapes import Scrape
 from tests.waiting import until
 
 # Its times are in 2024 and 2079: no test runs into one.
@@ -71,9 +72,9 @@ async def test_a_failure_is_told_and_the_schedule_goes_on(folder, tmp_path):
         async with aiohttp.request("GET", f"http://{metrics}/metrics") as response:
             samples = dict(line.rsplit(" ", 1) for line in (await response.text()).splitlines())
     assert {name in first for name in await listed(folder)} == {False}
-    assert int(samples['orchestra_backups_total{result="success"}']) >= 2
-    assert int(samples['orchestra_backups_total{result="failure"}']) >= 1
-    assert int(samples[LAST]) > 0
+    assert float(samples['orchestra_backups_total{result="success"}']) >= 2
+    assert float(samples['orchestra_backups_total{result="failure"}']) >= 1
+    assert float(samples[LAST]) > 0
     assert "holds backups" in (await master.run(f"snapshot keys {folder.text}/keys"))[2]
 
 
@@ -91,7 +92,7 @@ async def test_a_new_leader_finishes_the_backup_of_the_former_one(folder, tmp_pa
                 second.backend.add_metrics(metrics := Metrics())
                 if LAST not in metrics.text():
                     await first.backend.transfer_leadership()
-                return f"{LAST} {progress['taken']}\n" in metrics.text()
+                return Scrape(metrics.text()).total(LAST) == progress["taken"]
 
             await until(has_finished)
     assert await listed(folder) == names

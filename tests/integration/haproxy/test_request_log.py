@@ -56,9 +56,9 @@ class Agent:
 
     def counts(self):
         """By "ROUTE BACKEND STATUS"."""
-        pattern = r'_requests_total\{status="(\w+)",.*route="(.*)",backend="(?:default/)?(.*)"\} ([1-9]\d*)'
+        pattern = r'_requests_total\{backend="(?:default/)?(.*?)",.*route="(.*)",status="(\w+)"\} ([1-9]\d*)'
         found = re.findall(pattern, self.scrape())
-        return {f"{route} {name} {status}": int(count) for status, route, name, count in found}
+        return {f"{route} {name} {status}": int(count) for name, route, status, count in found}
 
     async def has_counted(self, expected):
         await until(self.counts, lambda counts: counts == expected)

@@ -81,7 +81,7 @@ def test_one_address_serves_with_the_clients_address_and_outlasts_the_leader(tmp
         header, row = map(str.split, lan.orchestra("m", "top", "ingress").splitlines())
         assert (header[:2], row[0]) == (["NAME", "REQUESTS/S"], "a.test")
         metrics = lan.run("a", "python3", "-c", SCRAPE)
-        assert 'status="3xx",kind="Ingress",namespace="default",route="a.test",backend=""} 1\n' in metrics
+        assert 'backend="",kind="Ingress",namespace="default",route="a.test",status="3xx"} 1.0\n' in metrics
 
         # The proxy checks passwords in Lua, whose files it has to find and read inside its confined pod.
         users = {"auth": "ann:{PLAIN}sesame"}

@@ -102,7 +102,8 @@ async def test_the_fetches_of_keys_have_metrics(master, provider):
     master.backend.gate.sign_in.add_metrics(metrics)
     issuer = f'jwt_issuer_hash="sha256:{hashlib.sha256(provider.issuer.encode()).hexdigest()}"'
     fetched, key_set = (line for line in metrics.text().splitlines() if issuer in line)
-    assert 'jwks_fetch_last_timestamp_seconds{result="success"' in fetched
+    assert "jwks_fetch_last_timestamp_seconds{" in fetched
+    assert 'result="success"' in fetched
     assert "jwks_fetch_last_key_set_info" in key_set
 
 

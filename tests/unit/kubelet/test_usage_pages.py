@@ -9,7 +9,7 @@ POD = core.Pod(metadata=meta.ObjectMeta(name="web", namespace="default", uid="u"
 
 def test_times_are_in_seconds_and_unknown_pods_are_left_out():
     counters = [metrics.Counters(uid=uid, container="c", values={"cpu_ns": 1_500_000_000}) for uid in "uv"]
-    lines = KubeletPages("n", [POD], metrics.NodeStats(counters=counters), 0).cadvisor().splitlines()
+    lines = KubeletPages("n", [POD], metrics.NodeStats(counters=counters), 0).cadvisor().text().splitlines()
     assert lines[1:] == [
         "# TYPE container_cpu_usage_seconds_total counter",
         'container_cpu_usage_seconds_total{container="c",id="/kubepods/podu/c",image="node",name="u/c",'

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 
 from orchestra.aio.actor import Actor
 from orchestra.aio.optional_ports import OpenServer, serve_wanted
-from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
+from orchestra.aio.prometheus import Metrics, add_build_info, serve_metrics
 from orchestra.base.addresses import LOCAL_API_HOST, host_port
 from orchestra.objects.components import (
     COMPONENTS_NAMESPACE,
@@ -109,7 +109,7 @@ class ComponentPorts(Actor):
         metrics = Metrics()
         if self._rules_meter is not None:
             self._rules_meter.add_to(metrics)
-        add_process_metrics(metrics)
+        metrics.add_process_metrics()
         add_build_info(metrics)
         return metrics
 
@@ -117,5 +117,5 @@ class ComponentPorts(Actor):
         metrics = Metrics()
         if self._dns_meter is not None:
             self._dns_meter.add_to(metrics, self._servers.cached_dns_replies())
-        add_process_metrics(metrics)
+        metrics.add_process_metrics()
         return metrics

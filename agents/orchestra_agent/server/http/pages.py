@@ -12,7 +12,7 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.memory import release_memory_soon
-from orchestra.aio.prometheus import Metrics
+from orchestra.aio.prometheus import CONTENT_TYPE, Metrics
 from orchestra.aio.time_slicing import use_timed_budgets, yield_if_due
 from orchestra.base.errors import BadRequest, Invalid, OrchestraError
 from orchestra.base.log import get_logger
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
 log = get_logger("agent.kubelet")
 
-_PROMETHEUS_TEXT: Final = "text/plain; version=0.0.4; charset=utf-8"
 _JSON: Final = "application/json"
 # How many pages are rendered at a time. Further requests wait.
 _RENDERINGS_MAX: Final = 4
@@ -121,24 +120,24 @@ class Pages:
             page.gauge("kubelet_certificate_manager_server_ttl_seconds", help_, round(seconds_left))
         help_ = "Failed requests for the certificate of the kubelet's port."
         page.counter("kubelet_server_expiration_renew_errors", help_, self._certificate.failures)
-        return _exposition(page)
+        return await _exposition(page)
 
     async def _probes(self, request: Request) -> Response:
         from orchestra_agent.server.monitoring.probe_metrics import probe_metrics
 
-        return _exposition(probe_metrics(self._parts.registry))
+        return await _exposition(probe_metrics(self._parts.registry))
 
     async def _slis(self, request: Request) -> Response:
-        return _exposition(await self._health.metrics())
+        return await _exposition(await self._health.metrics())
 
     async def _cadvisor(self, request: Request) -> Response:
         pages = await self._usage_pages(await self._parts.pod_meter.node_stats(metrics.COUNTERS))
         # On a full node this takes over ten milliseconds, for which probes and DNS should not wait.
-        return Response(200, (await asyncio.to_thread(pages.cadvisor)).encode(), _PROMETHEUS_TEXT)
+        return await _exposition(await asyncio.to_thread(pages.cadvisor))
 
     async def _resource(self, request: Request) -> Response:
         pages = await self._usage_pages(await self._parts.pod_meter.node_stats(metrics.TOTALS))
-        return Response(200, pages.resource().encode(), _PROMETHEUS_TEXT)
+        return await _exposition(pages.resource())
 
     async def _summary(self, request: Request) -> Response:
         is_brief = request.query.text("only_cpu_and_memory") == "true"
@@ -228,8 +227,8 @@ class Pages:
         return Response(200, body)
 
 
-def _exposition(page: Metrics) -> Response:
-    return Response(200, page.text().encode(), _PROMETHEUS_TEXT)
+async def _exposition(page: Metrics) -> Response:
+    return Response(200, await page.encode(), CONTENT_TYPE)
 
 
 def _json(document: object) -> Response:

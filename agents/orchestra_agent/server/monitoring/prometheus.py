@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import actor_of
-from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
+from orchestra.aio.prometheus import Metrics, add_build_info, serve_metrics
 from orchestra.base.go_x509.der import DerReader
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -46,7 +46,7 @@ async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
     if (certificates := actor_of(parts.context.certificates)) is not None:
         certificates.add_metrics(metrics)
     add_build_info(metrics)
-    add_process_metrics(metrics)
+    metrics.add_process_metrics()
     return metrics
 
 

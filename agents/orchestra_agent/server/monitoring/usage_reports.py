@@ -90,7 +90,8 @@ class UsageReporter:
             elif request.detail == metrics.EXPOSITION:
                 from orchestra_agent.server.monitoring.prometheus import agent_metrics
 
-                report.exposition = (await agent_metrics(parts, with_usage=True)).text()
+                page = await agent_metrics(parts, with_usage=True)
+                report.exposition = (await page.encode()).decode()
             elif request.detail == metrics.READINGS:
                 from orchestra_agent.server.monitoring.history_readings import HistoryMeter
 

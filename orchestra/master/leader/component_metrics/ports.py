@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.optional_ports import OpenServer, serve_wanted
-from orchestra.aio.prometheus import Metrics, add_build_info, add_process_metrics, serve_metrics
+from orchestra.aio.prometheus import CONTENT_TYPE, Metrics, add_build_info, serve_metrics
 from orchestra.aio.rpc.limits import USER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpRequest, HttpResponse
@@ -32,7 +32,7 @@ from orchestra.security.auth.model import Attributes
 
 _PATH: Final = "/metrics"
 _READ_METRICS: Final = requires_right(Attributes("get", path=_PATH))
-_HEADERS: Final = (("content-type", "text/plain; version=0.0.4; charset=utf-8"),)
+_HEADERS: Final = (("content-type", CONTENT_TYPE),)
 
 # Adds one component's own metrics to a scrape.
 _AddMetrics = Callable[[Metrics], None]
@@ -102,9 +102,9 @@ class ComponentPorts:
                 raise NotSupported("use GET")
             metrics = Metrics()
             add_metrics(metrics)
-            add_process_metrics(metrics)
+            metrics.add_process_metrics()
             add_build_info(metrics)
-            return HttpResponse(200, _HEADERS, metrics.text().encode())
+            return HttpResponse(200, _HEADERS, await metrics.encode())
 
         gate = self._gate
         context = WebContext(request)

@@ -108,7 +108,7 @@ async def test_kubectl_outlives_each_master_and_a_frozen_one(kubectl):
         authorities, watched = await client.authorities(), []
         for name, address in cluster.servers.items():
             direct = Kubectl(kubectl.folder / name, address, authorities, token)
-            if "apiserver_longrunning_requests 1" in await direct.good("get --raw /metrics"):
+            if "apiserver_longrunning_requests 1.0" in await direct.good("get --raw /metrics"):
                 watched.append(cluster.masters[name].pid)
         (frozen,) = watched
         os.kill(frozen, signal.SIGSTOP)

@@ -26,6 +26,7 @@ from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.kubelet import refusals
 from tests.integration.test_metrics import samples
 from tests.integration.test_pod_streams import run
+from tests.scrapes import Scrape
 from tests.waiting import until
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
@@ -155,7 +156,9 @@ async def test_metrics_count_what_the_agent_has_done(node):
     assert found["kubelet_certificate_manager_server_ttl_seconds"] > 13 * 24 * 3600
     assert found["kubelet_certificate_manager_client_ttl_seconds"] > 1000 * 365 * 24 * 3600
     probes = await until(lambda: read(node.http, "/metrics/probes"))
-    assert 'probe_type="Readiness",result="successful",container="c"' in probes
+    assert Scrape(probes).total(
+        "prober_probe_total", probe_type="Readiness", result="successful", container="c"
+    )
 
 
 async def test_no_series_is_on_two_pages_that_are_scraped_together(node):

@@ -57,10 +57,10 @@ async def test_a_master_that_stops_is_not_ready_and_the_metrics_say_so(rest):
     rest.api.stop()
     assert "[-]shutdown failed: the master is stopping" in await lines(rest, "/readyz", 500)
     assert {
-        'kubernetes_healthcheck{name="shutdown",type="readyz"} 0',
-        'kubernetes_healthcheck{name="ping",type="livez"} 1',
-        'kubernetes_healthchecks_total{name="shutdown",status="error",type="readyz"} 1',
-        'kubernetes_healthchecks_total{name="ping",status="success",type="readyz"} 2',
+        'kubernetes_healthcheck{name="shutdown",type="readyz"} 0.0',
+        'kubernetes_healthcheck{name="ping",type="livez"} 1.0',
+        'kubernetes_healthchecks_total{name="shutdown",status="error",type="readyz"} 1.0',
+        'kubernetes_healthchecks_total{name="ping",status="success",type="readyz"} 2.0',
     } <= set(await lines(rest, "/metrics/slis"))
 
 

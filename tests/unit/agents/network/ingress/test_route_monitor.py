@@ -17,6 +17,10 @@ from orchestra_agent.network.ingress.monitoring.recent_lines import (
 )
 
 WEB = "Ingress/default/web"
+BUCKET = (
+    'orchestra_route_latency_seconds_bucket{backend="default/web",kind="Ingress",le="%s",namespace="default",'
+    'route="web"}'
+)
 
 
 def message(route=WEB, status=200, ms=3, *, state="--", body_ms=0, backend=">default/web/80", line=None):
@@ -30,7 +34,8 @@ def message(route=WEB, status=200, ms=3, *, state="--", body_ms=0, backend=">def
 def samples(monitor):
     metrics = Metrics()
     monitor.add_metrics(metrics)
-    return dict(line.rsplit(" ", 1) for line in metrics.text().splitlines() if not line.startswith("#"))
+    lines = (line.rpartition(" ") for line in metrics.text().splitlines() if not line.startswith("#"))
+    return {series: float(value) for series, _, value in lines}
 
 
 def lines_of(monitor, route=WEB, **query):
@@ -47,14 +52,13 @@ def test_latency_ends_with_the_headers_and_a_client_that_leaves_is_no_server_err
     monitor.consume(message(status=503, state="CC", ms=40_000, body_ms=-1) + message(status=-1, ms=-1))
     monitor.consume(message(status=999) + b"\n<5>10 events dropped\n<4>Proxy f stopped")
     monitor.consume(message(line="2 events dropped\0"))
-    labels = 'kind="Ingress",namespace="default",route="web",backend="default/web"'
+    labels = 'backend="default/web",kind="Ingress",namespace="default",route="web"'
     found = samples(monitor)
-    by_class = [found[f'orchestra_route_requests_total{{status="{n}xx",{labels}}}'] for n in range(1, 6)]
-    assert by_class == ["1", "2", "0", "2", "1"]
-    bucket = f'orchestra_route_latency_seconds_bucket{{{labels},le="%s"}}'
-    assert [found[bucket % bound] for bound in ("0.001", "0.005", "0.01", "30.0", "+Inf")] == list("14556")
-    assert found[f"orchestra_route_latency_seconds_sum{{{labels}}}"] == "40.019"
-    assert found["orchestra_route_requests_uncounted_total"] == "12"
+    by_class = [found[f'orchestra_route_requests_total{{{labels},status="{n}xx"}}'] for n in range(1, 6)]
+    assert by_class == [1, 2, 0, 2, 1]
+    assert [found[BUCKET % bound] for bound in ("0.001", "0.005", "0.01", "30.0", "+Inf")] == [1, 4, 5, 5, 6]
+    assert found[f"orchestra_route_latency_seconds_sum{{{labels}}}"] == 40.019
+    assert found["orchestra_route_requests_uncounted_total"] == 12
 
 
 def test_rates_cover_the_last_minute_and_totals_stay():
@@ -71,7 +75,7 @@ def test_rates_cover_the_last_minute_and_totals_stay():
             assert rates() == [pytest.approx(10, rel=0.02)]
     clock.advance(61)
     assert rates() == []
-    assert "1200" in samples(monitor).values()
+    assert 1200 in samples(monitor).values()
 
 
 def test_a_busy_route_is_counted_exactly_and_gets_the_latencies_of_its_samples():
@@ -97,9 +101,7 @@ def test_a_busy_route_is_counted_exactly_and_gets_the_latencies_of_its_samples()
     clock.advance(4)
     assert monitor.busy_suffixes() == set()
     found = samples(monitor)
-    names = 'kind="Ingress",namespace="default",route="web",backend="default/web"'
-    bucket = f'orchestra_route_latency_seconds_bucket{{{names},le="%s"}}'
-    assert [found[bucket % bound] for bound in ("0.001", "0.025", "+Inf")] == ["600", "1200", "1407"]
+    assert [found[BUCKET % bound] for bound in ("0.001", "0.025", "+Inf")] == [600, 1200, 1407]
     assert not any("removed" in name for name in found)
 
 
@@ -116,7 +118,7 @@ def test_a_scrape_is_bounded():
     monitor.consume(b"".join(message(f"{WEB}{number}") for number in range(EXPOSED_LABELS_MAX + 3)))
     found = samples(monitor)
     assert sum("_count{" in name for name in found) == EXPOSED_LABELS_MAX
-    assert found["orchestra_routes_omitted"] == "3"
+    assert found["orchestra_routes_omitted"] == 3
     monitor = RouteMonitor(ManualClock())
     monitor.consume(b"".join(message(f"{WEB}{number:0200}") for number in range(EXPOSED_LABELS_MAX)))
     assert sum(map(len, samples(monitor))) < 3 << 20

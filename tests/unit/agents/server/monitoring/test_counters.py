@@ -20,13 +20,14 @@ def test_reads_writes_and_pressure_reach_the_pages():
     pod = core.Pod(metadata={"name": "web", "namespace": "default", "uid": "u"})
     pages = KubeletPages("n", [pod], NodeStats(counters=[container, *devices]), 0)
     labels = 'container="c",id="/kubepods/podu/c",image="node",name="u/c",namespace="default",pod="web"'
-    assert {line for line in pages.cadvisor().splitlines() if line[0] != "#"} == {
+    on_device = labels.replace(",id=", ',device="4000:1",id=')
+    assert {line for line in pages.cadvisor().text().splitlines() if line[0] != "#"} == {
         f"container_pressure_io_waiting_seconds_total{{{labels}}} 2.5",
         f"container_pressure_io_stalled_seconds_total{{{labels}}} 7e-06",
-        f'container_fs_reads_bytes_total{{{labels},device="4000:1"}} 1',
-        f'container_fs_writes_bytes_total{{{labels},device="4000:1"}} 2',
-        f'container_fs_reads_total{{{labels},device="4000:1"}} 3',
-        f'container_fs_writes_total{{{labels},device="4000:1"}} 4',
+        f'container_fs_reads_bytes_total{{{on_device}}} 1.0',
+        f'container_fs_writes_bytes_total{{{on_device}}} 2.0',
+        f'container_fs_reads_total{{{on_device}}} 3.0',
+        f'container_fs_writes_total{{{on_device}}} 4.0',
     }
     some = pages.summary()["pods"][0]["containers"][0]["io"]["psi"]["some"]
     assert some == {"total": 2_500_000, "avg10": 1.25, "avg60": 0, "avg300": 0}
