@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+from google.protobuf.message_factory import GetMessageClass
 
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Code
@@ -14,6 +15,7 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import stub
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
+from orchestra.api.requests.leader_service import LeaderService
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client import Client
@@ -22,6 +24,7 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
+from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.election import Leader
@@ -220,6 +223,43 @@ async def test_every_master_answers_with_the_leaders_status() -> None:
             await one.yield_()
             two.lead(every)
             assert (await client.status()).master == "m2"
+
+
+async def test_a_caller_in_the_master_gets_the_same_message_or_error_on_a_follower() -> None:
+    async with masters(2) as (one, two):
+        one.lead([one, two])
+        async with agent_of(one.address):
+            await connected(one)
+            for master in (one, two):
+                answer = await master.server.usage.Nodes(metrics.NodesRequest(), None)
+                assert [node.name for node in answer.nodes] == ["n1"]
+                with pytest.raises(Unavailable, match='node "n2" is not connected') as caught:
+                    await master.server.usage.Stats(metrics.StatsRequest(name="n2"), None)
+                assert caught.value.name == "n2"
+
+
+async def test_each_method_for_the_leader_is_an_rpc_of_its_service_and_is_forwarded() -> None:
+    async with masters(1) as (one,):
+        one.contest.set(Leader("m2", "127.0.0.1:1"))
+        services = [each for each in vars(one.server).values() if isinstance(each, LeaderService)]
+        methods = [
+            (getattr(service, name), service.descriptor.methods_by_name[name])
+            for service in services
+            for name, member in vars(type(service)).items()
+            if hasattr(member, "__wrapped__")
+        ]
+        assert len(methods) > 35
+        for method, rpc in methods:
+            request = no_requests() if rpc.client_streaming else GetMessageClass(rpc.input_type)()
+            call = method(request, None)
+            with pytest.raises(Unavailable, match="the leading master cannot be reached"):
+                await (anext(call) if rpc.server_streaming else call)
+        assert not one.server._forwarding._calls
+
+
+async def no_requests() -> AsyncIterator[bytes]:
+    for request in ():
+        yield request
 
 
 async def test_a_call_is_forwarded_only_once() -> None:

@@ -18,7 +18,7 @@ from orchestra.store.objects import ObjectStore
 
 log = get_logger("api")
 
-_ACTORS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Actors"
+_CLUSTER: Final = api.DESCRIPTOR.services_by_name["Cluster"]
 _USER_SECONDS: Final = 4.0
 # The overview waits for the other masters, so it asks them only so often, and gives them little time.
 _OVERVIEW_INTERVAL_SECONDS: Final = 15.0
@@ -62,7 +62,7 @@ class ActorTrees:
             raise NotFound(f'no master "{request.master}" answers: `orchestra member list` shows the masters')
         hub = self._agents.hub
         if hub is None:
-            return await self._forwarding.unary(_ACTORS, request.SerializeToString(), context)
+            return await self._forwarding.unary(_CLUSTER, "Actors", request, context)
         if not request.node:
             return self.own()
         await self._objects.get(NODE, "", request.node)
@@ -93,14 +93,11 @@ class ActorTrees:
         return [tree for tree in trees if tree is not None and tree.process != f"master/{self._name}"]
 
     async def _ask(self, address: str, seconds: float) -> api.ActorsResponse | None:
-        peer = self._forwarding.to_address(address)
-        request = api.ActorsRequest(master=self._name).SerializeToString()
+        request = api.ActorsRequest(master=self._name)
         try:
-            async with asyncio.timeout(seconds):
-                return api.ActorsResponse.FromString(await peer.unary(_ACTORS, request, context=None))
+            answer = await self._forwarding.ask_master(address, _CLUSTER, "Actors", request, seconds)
         except (ApiError, TimeoutError) as error:
             # A master that is down is reported elsewhere.
             log.debug("a master does not tell its actors", address=address, why=error)
             return None
-        finally:
-            await peer.close()
+        return api.ActorsResponse.FromString(answer)

@@ -7,16 +7,13 @@ Only the leader serves sessions, with its hub. A follower does one of these:
   cluster, to spread the cost of their TLS connections over all masters. Such a session is called *held*.
 - It relays the session because the agent cannot reach the leader, and sends the metadata WANTS_RELAY.
 
-A follower forwards calls of the other methods to the leader, impersonating the agent, and without decoding
-their requests.
+A follower forwards calls of the other methods to the leader, impersonating the agent.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final, Self
-
-from google.protobuf.message import Message
 
 from orchestra.aio.batches import LONG_PAUSE_SECONDS, call_in_batches
 from orchestra.aio.rpc.arrival import arrival_of
@@ -35,6 +32,7 @@ from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.agent_relay import AgentRelay
 from orchestra.api.grpc.leader_watch import LeaderWatch, WaitForLeaderChange
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.base.errors import BadRequest, NotSupported, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
@@ -58,10 +56,10 @@ RETRY_MS: Final = 100
 # more than LARGE_NODES agents wait for a leader, the retry delay grows by this much for each extra one.
 _RETRY_MS_PER_AGENT: Final = 20
 _RETRY_MS_MAX: Final = 10_000
-_SERVICE: Final = f"/{agent.DESCRIPTOR.services_by_name['Agents'].full_name}"
+_AGENTS: Final = agent.DESCRIPTOR.services_by_name["Agents"]
 
 
-class AgentsService:
+class AgentsService(LeaderService["AgentHub"]):
     """The service lives as long as the master's process. `open` and `close` follow the master's leadership.
 
     name: this master's name.
@@ -80,9 +78,9 @@ class AgentsService:
         forwarding: Forwarding | None = None,
         ping_timeout_ms: int = 0,
     ) -> None:
+        super().__init__(_AGENTS, forwarding or Forwarding(name, leader))
         self._ping_timeout_ms = ping_timeout_ms
-        self._forwarding = forwarding or Forwarding(name, leader)
-        self._session_relay = AgentRelay(self._forwarding)
+        self._session_relay = AgentRelay(self.forwarding)
         self._name = name
         self._leader = leader
         self._watch = LeaderWatch(leader_changed, self._end_outdated_sessions)
@@ -95,6 +93,9 @@ class AgentsService:
     @property
     def hub(self) -> "AgentHub | None":
         """The hub while this master leads, else None."""
+        return self._hub
+
+    def leading(self) -> "AgentHub | None":
         return self._hub
 
     @property
@@ -177,11 +178,8 @@ class AgentsService:
         leader = self._other_leader()
         if leader is None or leader.address != lost_address or not _metadata_value(context, WANTS_RELAY):
             return None
-        is_reached = await self._forwarding.reaches_leader(context)
+        is_reached = await self.forwarding.reaches_leader(context)
         return leader if is_reached and self._other_leader() == leader else None
-
-    async def _forward(self, method: str, request: Message, context: Context) -> bytes:
-        return await self._forwarding.unary(f"{_SERVICE}/{method}", request.SerializeToString(), context)
 
     @with_encoded_requests
     async def PushLog(self, requests: AsyncIterator[bytes], context: Context) -> AsyncGenerator[bytes, None]:
@@ -190,20 +188,16 @@ class AgentsService:
             async for message in inputs:
                 yield message
 
-    async def PushUsage(self, request: agent.UsageReport, context: Context) -> agent.UsageReceipt | bytes:
+    @on_leader
+    async def PushUsage(self, hub: "AgentHub", request: agent.UsageReport) -> agent.UsageReceipt:
         """Receives the resource usage of a node's pods, for which the leader has asked."""
-        if self._hub is None:
-            return await self._forward("PushUsage", request, context)
-        self._hub.usage_queries.answered(request)
+        hub.usage_queries.answered(request)
         return agent.UsageReceipt()
 
-    async def FindImage(
-        self, request: agent.FindImageRequest, context: Context
-    ) -> agent.FindImageResponse | bytes:
+    @on_leader
+    async def FindImage(self, hub: "AgentHub", request: agent.FindImageRequest) -> agent.FindImageResponse:
         """Returns the URLs at which other nodes serve the layers of an image (`id`: REPOSITORY@DIGEST)."""
-        if self._hub is None:
-            return await self._forward("FindImage", request, context)
-        return agent.FindImageResponse(urls=self._hub.image_peers.find(request.id))
+        return agent.FindImageResponse(urls=hub.image_peers.find(request.id))
 
     async def QueryContainers(
         self, request: agent.ContainerQuery, context: Context
@@ -211,8 +205,7 @@ class AgentsService:
         """Tells a node about the Compose containers that one of its pods may see through Docker's socket."""
         answers: AsyncGenerator[agent.ContainerAnswer | bytes, None]
         if (hub := self._hub) is None:
-            method = f"{_SERVICE}/QueryContainers"
-            answers = self._forwarding.stream(method, request.SerializeToString(), context)
+            answers = self.forwarding.stream(_AGENTS, "QueryContainers", request, context)
         elif self.container_queries is None:
             raise NotSupported("this server has no access control, so it does not serve Docker's socket")
         else:
@@ -222,52 +215,42 @@ class AgentsService:
                 async for answer in answers:
                     yield answer
 
-    async def ReportKeptLogs(
-        self, request: agent.KeptLogsReport, context: Context
-    ) -> agent.KeptLogsReceipt | bytes:
+    @on_leader
+    async def ReportKeptLogs(self, hub: "AgentHub", request: agent.KeptLogsReport) -> agent.KeptLogsReceipt:
         """Tells a node which of the namespaces whose logs it keeps still exist."""
-        if self._hub is None:
-            return await self._forward("ReportKeptLogs", request, context)
         from orchestra.control.agents.deleted_pods import answer_report
 
-        return await answer_report(self._hub, request)
+        return await answer_report(hub, request)
 
+    @on_leader
     async def HandOverAddresses(
-        self, request: agent.AddressHandover, context: Context
-    ) -> agent.AddressHandoverVerdict | bytes:
+        self, hub: "AgentHub", request: agent.AddressHandover
+    ) -> agent.AddressHandoverVerdict:
         """Tells a node whether a new pod may take over the addresses of the pod that it replaces."""
-        if self._hub is None:
-            return await self._forward("HandOverAddresses", request, context)
         from orchestra.control.agents.address_handover import hand_over
 
-        return agent.AddressHandoverVerdict(refusal=await hand_over(self._hub, request))
+        return agent.AddressHandoverVerdict(refusal=await hand_over(hub, request))
 
-    async def Vouch(self, request: agent.VouchRequest, context: Context) -> agent.VouchReceipt | bytes:
+    @on_leader
+    async def Vouch(self, hub: "AgentHub", request: agent.VouchRequest) -> agent.VouchReceipt:
         """Records that a node's agent has died while its pods still run.
 
         The caller is the node's spawner. The leader then waits for the agent to restart, instead of
         concluding that the whole node has failed.
         """
-        if self._hub is None:
-            return await self._forward("Vouch", request, context)
-        self._hub.vouch(request)
+        hub.vouch(request)
         return agent.VouchReceipt()
 
+    @streams_on_leader
     async def Attend(
-        self, request: agent.VouchRequest, context: Context
-    ) -> AsyncGenerator[agent.VouchReceipt | bytes, None]:
+        self, hub: "AgentHub", request: agent.VouchRequest
+    ) -> AsyncGenerator[agent.VouchReceipt, None]:
         """Like `Vouch`, but the call stays open until the restarted agent connects or the wait times out.
 
         If the call breaks earlier, the leader learns that the spawner may have died too.
         """
-        if self._hub is None:
-            forwarded = self._forwarding.stream(f"{_SERVICE}/Attend", request.SerializeToString(), context)
-            async with aclosing(forwarded) as receipts:
-                async for receipt in receipts:
-                    yield receipt
-            return
         with TrackedCall(self._calls):
-            await self._hub.attend(request)
+            await hub.attend(request)
         yield agent.VouchReceipt()
 
     @with_encoded_requests
@@ -286,9 +269,7 @@ class AgentsService:
         hub = self._hub
         stream_id = _metadata_value(context, OPEN_STREAM_ID)
         if hub is None:
-            stream = self._forwarding.bidirectional(
-                f"{_SERVICE}/{method}", outputs, context, ((OPEN_STREAM_ID, stream_id),)
-            )
+            stream = self.forwarding.stream(_AGENTS, method, outputs, context, ((OPEN_STREAM_ID, stream_id),))
         else:
             stream = hub.relays.accept(stream_id, outputs)
         with TrackedCall(self._calls):

@@ -1,15 +1,13 @@
 """The gRPC services BackupLedger and Recovery. The leader answers, in `master/backups`."""
 
-import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Final, Protocol
-
-from google.protobuf.message import Message
+from typing import Final, NamedTuple, Protocol
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.base.errors import Unavailable
 from orchestra.pb import ledger_v1_pb2 as pb
 from orchestra.pb import recovery_v1_pb2 as recovery
@@ -50,74 +48,69 @@ class Chooser(Protocol):
     async def choose(self, request: pb.ChooseRequest, informers: Informers) -> pb.ChooseResponse: ...
 
 
-class BackupLedgerService:
-    """Answers on the leader, and forwards to it elsewhere."""
+class LedgerParts(NamedTuple):
+    """The parts that answer the service, each loaded at its first use."""
 
+    reporter: Callable[[], Awaitable[Reporter]]
+    switch: Callable[[], Awaitable[Switch]]
+    chooser: Callable[[], Awaitable[Chooser]]
+
+
+class _Leader(NamedTuple):
+    parts: LedgerParts
+    informers: Informers
+
+
+class BackupLedgerService(LeaderService[_Leader]):
     def __init__(self, agents: AgentsService, forwarding: Forwarding) -> None:
+        super().__init__(BACKUP_LEDGER, forwarding)
         self._agents = agents
-        self._forwarding = forwarding
         # Set when the control plane is assembled.
-        self.reporter: Callable[[], Awaitable[Reporter]] | None = None
-        self.switch: Callable[[], Awaitable[Switch]] | None = None
-        self.chooser: Callable[[], Awaitable[Chooser]] | None = None
+        self.parts: LedgerParts | None = None
 
-    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
-        path = f"/{BACKUP_LEDGER.full_name}/{method}"
-        return await self._forwarding.unary(path, request.SerializeToString(), context)
-
-    async def GetReport(self, request: pb.ReportRequest, context: Context | None) -> pb.Report | bytes:
+    def leading(self) -> _Leader | None:
         hub = self._agents.hub
-        if hub is None or self.reporter is None:
-            return await self._forward("GetReport", request, context)
-        return await (await self.reporter()).report(request, hub.informers)
+        return None if hub is None or self.parts is None else _Leader(self.parts, hub.informers)
 
-    async def BackUp(self, request: pb.BackUpRequest, context: Context) -> pb.BackUpResponse | bytes:
-        if self._agents.hub is None or self.reporter is None:
-            return await self._forward("BackUp", request, context)
-        return await (await self.reporter()).back_up(request)
+    @on_leader
+    async def GetReport(self, leader: _Leader, request: pb.ReportRequest) -> pb.Report:
+        return await (await leader.parts.reporter()).report(request, leader.informers)
 
-    async def Enable(self, request: pb.EnableRequest, context: Context) -> pb.EnableResponse | bytes:
-        if self._agents.hub is None or self.switch is None:
-            return await self._forward("Enable", request, context)
-        return await (await self.switch()).enable(request, self._ask_master)
+    @on_leader
+    async def BackUp(self, leader: _Leader, request: pb.BackUpRequest) -> pb.BackUpResponse:
+        return await (await leader.parts.reporter()).back_up(request)
 
-    async def ChangePassword(
-        self, request: pb.ChangePasswordRequest, context: Context
-    ) -> pb.EnableResponse | bytes:
-        if self._agents.hub is None or self.switch is None:
-            return await self._forward("ChangePassword", request, context)
-        return await (await self.switch()).change_password(request)
+    @on_leader
+    async def Enable(self, leader: _Leader, request: pb.EnableRequest) -> pb.EnableResponse:
+        return await (await leader.parts.switch()).enable(request, self._ask_master)
 
-    async def Disable(self, request: pb.DisableRequest, context: Context) -> pb.DisableResponse | bytes:
-        if self._agents.hub is None or self.switch is None:
-            return await self._forward("Disable", request, context)
-        return await (await self.switch()).disable()
+    @on_leader
+    async def ChangePassword(self, leader: _Leader, request: pb.ChangePasswordRequest) -> pb.EnableResponse:
+        return await (await leader.parts.switch()).change_password(request)
 
-    async def GetPreview(self, request: pb.PreviewRequest, context: Context) -> pb.Preview | bytes:
-        if self._agents.hub is None or self.chooser is None:
-            return await self._forward("GetPreview", request, context)
-        return await (await self.chooser()).preview()
+    @on_leader
+    async def Disable(self, leader: _Leader, request: pb.DisableRequest) -> pb.DisableResponse:
+        return await (await leader.parts.switch()).disable()
 
-    async def Choose(self, request: pb.ChooseRequest, context: Context) -> pb.ChooseResponse | bytes:
-        hub = self._agents.hub
-        if hub is None or self.chooser is None:
-            return await self._forward("Choose", request, context)
-        return await (await self.chooser()).choose(request, hub.informers)
+    @on_leader
+    async def GetPreview(self, leader: _Leader, request: pb.PreviewRequest) -> pb.Preview:
+        return await (await leader.parts.chooser()).preview()
+
+    @on_leader
+    async def Choose(self, leader: _Leader, request: pb.ChooseRequest) -> pb.ChooseResponse:
+        return await (await leader.parts.chooser()).choose(request, leader.informers)
 
     async def CheckMaster(self, request: pb.CheckMasterRequest, context: Context) -> pb.MasterCheck:
-        if self.switch is None:
+        if self.parts is None:
             raise Unavailable("this master is starting: call again", not_done=True)
-        return await (await self.switch()).check_master()
+        return await (await self.parts.switch()).check_master()
 
     async def _ask_master(self, address: str, seconds: float) -> pb.MasterCheck:
-        peer = self._forwarding.to_address(address)
+        request = pb.CheckMasterRequest()
         try:
-            async with asyncio.timeout(seconds):
-                answer = await peer.unary(f"/{BACKUP_LEDGER.full_name}/CheckMaster", b"", context=None)
+            answer = await self.forwarding.ask_master(address, BACKUP_LEDGER, "CheckMaster", request, seconds)
         except TimeoutError:
             raise Unavailable(f"{address} does not answer") from None
-        finally:
-            await peer.close()
         return pb.MasterCheck.FromString(answer)
 
 
@@ -135,50 +128,39 @@ class Recoverer(Protocol):
     def cancel_run(self, request: recovery.RunRequest) -> recovery.Run: ...
 
 
-class RecoveryService:
-    """Answers on the leader, and forwards to it elsewhere. A REST request has no `context`."""
+_LoadRecoverer = Callable[[], Awaitable[Recoverer]]
 
+
+class RecoveryService(LeaderService[_LoadRecoverer]):
     def __init__(self, agents: AgentsService, forwarding: Forwarding) -> None:
+        super().__init__(RECOVERY, forwarding)
         self._agents = agents
-        self._forwarding = forwarding
         # Set when the control plane is assembled.
-        self.recoverer: Callable[[], Awaitable[Recoverer]] | None = None
+        self.recoverer: _LoadRecoverer | None = None
 
-    async def _if_leading(self) -> Recoverer | None:
-        return None if self._agents.hub is None or self.recoverer is None else await self.recoverer()
+    def leading(self) -> _LoadRecoverer | None:
+        return None if self._agents.hub is None else self.recoverer
 
-    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
-        path = f"/{RECOVERY.full_name}/{method}"
-        return await self._forwarding.unary(path, request.SerializeToString(), context)
+    @on_leader
+    async def List(self, recoverer: _LoadRecoverer, request: recovery.Selection) -> recovery.Listing:
+        return await (await recoverer()).list(request)
 
-    async def List(self, request: recovery.Selection, context: Context | None) -> recovery.Listing | bytes:
-        leader = await self._if_leading()
-        return await (leader.list(request) if leader else self._forward("List", request, context))
-
+    @streams_on_leader
     async def Read(
-        self, request: recovery.Selection, context: Context
-    ) -> AsyncGenerator[recovery.Chunk | bytes, None]:
-        chunks: AsyncGenerator[recovery.Chunk | bytes, None]
-        if leader := await self._if_leading():
-            chunks = leader.read(request)
-        else:
-            chunks = self._forwarding.stream(
-                f"/{RECOVERY.full_name}/Read", request.SerializeToString(), context
-            )
-        async with aclosing(chunks):
+        self, recoverer: _LoadRecoverer, request: recovery.Selection
+    ) -> AsyncGenerator[recovery.Chunk, None]:
+        async with aclosing((await recoverer()).read(request)) as chunks:
             async for chunk in chunks:
                 yield chunk
 
-    async def Restore(
-        self, request: recovery.RestoreRequest, context: Context | None
-    ) -> recovery.Run | bytes:
-        leader = await self._if_leading()
-        return await (leader.restore(request) if leader else self._forward("Restore", request, context))
+    @on_leader
+    async def Restore(self, recoverer: _LoadRecoverer, request: recovery.RestoreRequest) -> recovery.Run:
+        return await (await recoverer()).restore(request)
 
-    async def GetRun(self, request: recovery.RunRequest, context: Context | None) -> recovery.Run | bytes:
-        leader = await self._if_leading()
-        return leader.get_run(request) if leader else await self._forward("GetRun", request, context)
+    @on_leader
+    async def GetRun(self, recoverer: _LoadRecoverer, request: recovery.RunRequest) -> recovery.Run:
+        return (await recoverer()).get_run(request)
 
-    async def CancelRun(self, request: recovery.RunRequest, context: Context | None) -> recovery.Run | bytes:
-        leader = await self._if_leading()
-        return leader.cancel_run(request) if leader else await self._forward("CancelRun", request, context)
+    @on_leader
+    async def CancelRun(self, recoverer: _LoadRecoverer, request: recovery.RunRequest) -> recovery.Run:
+        return (await recoverer()).cancel_run(request)

@@ -14,6 +14,7 @@ from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.copy_streams import current_node, run_commands, stream_command
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.api.requests.pod_streams import PodStreams, session_of_node
 from orchestra.base.errors import ApiError, BadRequest, NotFound, OrchestraError, Unavailable
 from orchestra.images.registry.service import RegistryService
@@ -44,7 +45,7 @@ _Item = tuple[str, AsyncGenerator[bytes | pb.ItemPart, None]]
 _Outputs = AsyncGenerator[bytes | CopyResult, None]
 
 
-class BackupsService:
+class BackupsService(LeaderService["AgentHub"]):
     """Implements the Backups service. `registry` is None if this master stores no images."""
 
     def __init__(
@@ -54,20 +55,22 @@ class BackupsService:
         forwarding: Forwarding,
         registry: RegistryService | None,
     ) -> None:
+        super().__init__(BACKUPS, forwarding)
         self.objects = objects
         self._agents = agents
-        self._forwarding = forwarding
         self._registry = registry
         # That of the cluster's scheduled backups, once this master has led them.
         self.series = ""
+
+    def leading(self) -> "AgentHub | None":
+        return self._agents.hub
 
     async def Read(
         self, request: pb.ReadRequest, context: Context
     ) -> AsyncGenerator[pb.ItemPart | bytes, None]:
         parts: AsyncGenerator[pb.ItemPart | bytes, None]
         if request.volumes and self._agents.hub is None:
-            path = f"/{BACKUPS.full_name}/Read"
-            parts = self._forwarding.stream(path, request.SerializeToString(), context)
+            parts = self.forwarding.stream(BACKUPS, "Read", request, context)
         else:
             parts = self.parts(images=request.images, volumes=request.volumes, only=request.only)
         async with aclosing(parts):
@@ -111,7 +114,7 @@ class BackupsService:
         from orchestra.objects.volumes.backups import parse_volume_item
         from orchestra.objects.volumes.inventory import data_sources
 
-        pod_streams = PodStreams(self.objects, self._require_hub, self._forwarding)
+        pod_streams = PodStreams(self.objects, self._require_hub, self.forwarding)
         saved = parse_volume_item(only)
         if only and saved is None:
             raise BadRequest(f"{only} is no item of a backup")
@@ -296,11 +299,9 @@ class BackupsService:
         command = _copy_command(volume, CopyCommand.PUT_PATH, source=volumes.DATA_FOLDER, path=request.path)
         return stream_command(hub, session_of_node(hub, volumes.node_of(volume)).node, command, data)
 
-    async def HasVolume(self, request: pb.HasVolumeRequest, context: Context) -> pb.HasVolumeResponse | bytes:
+    @on_leader
+    async def HasVolume(self, hub: "AgentHub", request: pb.HasVolumeRequest) -> pb.HasVolumeResponse:
         """Asks the volume's nodes whether they still have its data. A deleted node has none."""
-        if (hub := self._agents.hub) is None:
-            path = f"/{BACKUPS.full_name}/HasVolume"
-            return await self._forwarding.unary(path, request.SerializeToString(), context)
         if request.HasField("host_folder"):
             if request.checks_restore:
                 from orchestra.api.grpc.folder_copies import check_restore
@@ -357,41 +358,31 @@ class BackupsService:
         return mirror.is_in_sync and is_copy_intact(mirror, report)
 
     @with_encoded_requests
+    @streams_on_leader
     async def PutVolume(
-        self, requests: AsyncIterator[bytes], context: Context
-    ) -> AsyncGenerator[pb.PutVolumeResponse | bytes, None]:
+        self, hub: "AgentHub", requests: AsyncIterator[bytes]
+    ) -> AsyncGenerator[pb.PutVolumeResponse, None]:
         """Writes a volume's data from a backup into a snapshot, from which the volume can then be restored.
 
         The PersistentVolume must already list the snapshot, but without data. The first message names the
         volume and the snapshot, and the others carry the data. The only response comes at the end.
         """
-        if self._agents.hub is None:
-            answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/PutVolume", requests, context)
-            async with aclosing(answers):
-                async for answer in answers:
-                    yield answer
-            return
         first = _decode_input(await anext(requests, b""))
         if first.path:
-            outputs = await self._put_path(self._require_hub(), first, _data_of(requests))
+            outputs = await self._put_path(hub, first, _data_of(requests))
         else:
-            outputs = await self._restore(self._require_hub(), first, CopyCommand.IMPORT, _data_of(requests))
+            outputs = await self._restore(hub, first, CopyCommand.IMPORT, _data_of(requests))
         async with aclosing(outputs):
             async for output in outputs:
                 if isinstance(output, CopyResult):
                     yield pb.PutVolumeResponse(result=output)
 
     @with_encoded_requests
+    @streams_on_leader
     async def RunRestic(
-        self, requests: AsyncIterator[bytes], context: Context
-    ) -> AsyncGenerator[pb.ResticOutput | bytes, None]:
+        self, hub: "AgentHub", requests: AsyncIterator[bytes]
+    ) -> AsyncGenerator[pb.ResticOutput, None]:
         """Has a node run restic, to back up a volume or to fill one of its snapshots, and relays the data."""
-        if (hub := self._agents.hub) is None:
-            answers = self._forwarding.bidirectional(f"/{BACKUPS.full_name}/RunRestic", requests, context)
-            async with aclosing(answers):
-                async for answer in answers:
-                    yield answer
-            return
         first = _decode_input(await anext(requests, b""))
         if first.snapshot or first.restores_folder:
             outputs = await self._restore(hub, first, CopyCommand.RECOVER, _data_of(requests))
@@ -404,10 +395,8 @@ class BackupsService:
                 else:
                     yield pb.ResticOutput(size=output.size, result=output)
 
-    async def CreateFiles(self, request: pb.CreateFilesRequest, context: Context) -> CopyResult | bytes:
-        if (hub := self._agents.hub) is None:
-            path = f"/{BACKUPS.full_name}/CreateFiles"
-            return await self._forwarding.unary(path, request.SerializeToString(), context)
+    @on_leader
+    async def CreateFiles(self, hub: "AgentHub", request: pb.CreateFilesRequest) -> CopyResult:
         if not request.files:
             return CopyResult()
         node = await current_node(hub, self.objects, request.node)

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 REGISTRY: Final = kinds.REGISTRY.encode()
 # A status has at most this many `Detour`s.
 DETOURS_MAX: Final = 100
-_STATUS: Final = f"/{api.DESCRIPTOR.services_by_name['Cluster'].full_name}/Status"
+_CLUSTER: Final = api.DESCRIPTOR.services_by_name["Cluster"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class ClusterService:
                 # There is no leader while the external etcd is down. This read then fails with an error that
                 # is more helpful than "no leader".
                 await self._objects.store.range(Range(REGISTRY, count_only=True))
-            return await self._forwarding.unary(_STATUS, request.SerializeToString(), context)
+            return await self._forwarding.unary(_CLUSTER, "Status", request, context)
         if request.try_masters:
             await hub.reachability.try_masters()
         leader = self._leader()

@@ -1,7 +1,6 @@
 """The Images gRPC service, which manages the container images on one node.
 
-Each call is passed on as an ImageCommand, through the agent's session. The agent's encoded responses are
-returned unchanged.
+Each call is passed on as an ImageCommand, through the agent's session.
 """
 
 from collections.abc import AsyncGenerator
@@ -9,9 +8,9 @@ from contextlib import aclosing
 from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.api.requests.objects import list_bounded_page
 from orchestra.api.requests.pod_streams import open_stream
 from orchestra.base.errors import BadRequest, Unavailable
@@ -32,34 +31,36 @@ _NODES_MAX = 500
 _NODES_BYTES_MAX = 8 << 20
 
 
-class ImagesService:
-    """Lists, pulls, removes and prunes the images of a node.
-
-    Followers forward each call to the leader. `context` is None if the REST API calls a method.
-    """
+class ImagesService(LeaderService["AgentHub"]):
+    """Lists, pulls, removes and prunes the images of a node."""
 
     def __init__(self, objects: ObjectStore, agents: AgentsService, forwarding: Forwarding) -> None:
+        super().__init__(IMAGES, forwarding)
         self._objects = objects
         self._agents = agents
-        self._forwarding = forwarding
 
-    async def List(self, request: pb.ListRequest, context: Context | None) -> bytes:
-        return await self._unary("List", request, agent.ImageCommand(list=request), context)
+    def leading(self) -> "AgentHub | None":
+        return self._agents.hub
 
-    async def Remove(self, request: pb.RemoveRequest, context: Context) -> bytes:
-        return await self._unary("Remove", request, agent.ImageCommand(remove=request), context)
+    @on_leader
+    async def List(self, hub: "AgentHub", request: pb.ListRequest) -> pb.ImageList:
+        return pb.ImageList.FromString(await self._ask(hub, request.node, agent.ImageCommand(list=request)))
 
-    async def Prune(self, request: pb.PruneRequest, context: Context) -> bytes:
-        return await self._unary("Prune", request, agent.ImageCommand(prune=request), context)
+    @on_leader
+    async def Remove(self, hub: "AgentHub", request: pb.RemoveRequest) -> pb.RemoveResponse:
+        return pb.RemoveResponse.FromString(
+            await self._ask(hub, request.node, agent.ImageCommand(remove=request))
+        )
 
-    async def Pull(self, request: pb.PullRequest, context: Context | None) -> AsyncGenerator[bytes, None]:
+    @on_leader
+    async def Prune(self, hub: "AgentHub", request: pb.PruneRequest) -> pb.ImageList:
+        return pb.ImageList.FromString(await self._ask(hub, request.node, agent.ImageCommand(prune=request)))
+
+    @streams_on_leader
+    async def Pull(self, hub: "AgentHub", request: pb.PullRequest) -> AsyncGenerator[bytes, None]:
         if request.policy not in ("", "Always", "IfNotPresent", "Never"):
             raise BadRequest("the policy must be Always, IfNotPresent or Never")
-        if (hub := self._agents.hub) is None:
-            answers = self._forwarding.stream(
-                f"/{IMAGES.full_name}/Pull", request.SerializeToString(), context
-            )
-        elif request.namespace and not request.node:
+        if request.namespace and not request.node:
             answers = self._pull_on_any_node(hub, request)
         else:
             answers = self._run_on_agent(hub, request.node, agent.ImageCommand(pull=request))
@@ -90,17 +91,8 @@ class ImagesService:
             raise Unavailable("no node of the cluster is ready")
         raise BadRequest("; ".join(f"node {node}: {message}" for node, message in failures.items()))
 
-    async def _unary(
-        self,
-        method: str,
-        request: pb.ListRequest | pb.RemoveRequest | pb.PruneRequest,
-        command: agent.ImageCommand,
-        context: Context | None,
-    ) -> bytes:
-        if (hub := self._agents.hub) is None:
-            path = f"/{IMAGES.full_name}/{method}"
-            return await self._forwarding.unary(path, request.SerializeToString(), context)
-        async with aclosing(self._run_on_agent(hub, request.node, command)) as answers:
+    async def _ask(self, hub: "AgentHub", node: str, command: agent.ImageCommand) -> bytes:
+        async with aclosing(self._run_on_agent(hub, node, command)) as answers:
             return await anext(answers, b"")
 
     async def _run_on_agent(

@@ -1,66 +1,65 @@
 """The gRPC service Sites, which shows and administers the WireGuard mesh between a cluster's sites.
 
 Followers forward each call to the leader. The implementation is imported at the first call, because most
-clusters have no mesh. `context` is None if the dashboard calls a method.
+clusters have no mesh.
 """
 
-from google.protobuf.message import Message
+from typing import TYPE_CHECKING
 
-from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader
 from orchestra.pb import sites_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes
+
+if TYPE_CHECKING:
+    from orchestra.control.agents.hub import AgentHub
+    from orchestra.pb.mesh_v1_pb2 import Mesh
 
 SITES = pb.DESCRIPTOR.services_by_name["Sites"]
 # The right to read the status, which has the nodes' names and addresses.
 READ_MESH = Attributes("list", "", "nodes")
 
 
-class SitesService:
-    """Implements the service. Each method returns its encoded response."""
-
+class SitesService(LeaderService["AgentHub"]):
     def __init__(self, agents: AgentsService, forwarding: Forwarding) -> None:
+        super().__init__(SITES, forwarding)
         self._agents = agents
-        self._forwarding = forwarding
 
-    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
-        return await self._forwarding.unary(
-            f"/{SITES.full_name}/{method}", request.SerializeToString(), context
-        )
+    def leading(self) -> "AgentHub | None":
+        return self._agents.hub
 
-    async def Status(self, request: pb.StatusRequest, context: Context | None) -> bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("Status", request, context)
+    @on_leader
+    async def Status(self, hub: "AgentHub", request: pb.StatusRequest) -> pb.MeshStatus:
         from orchestra.control.agents.mesh.administration import status
 
-        return (await status(hub.sites, hub.usage_queries)).SerializeToString()
+        return await status(hub.sites, hub.usage_queries)
 
-    async def SetEncryption(self, request: pb.SetEncryptionRequest, context: Context) -> bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("SetEncryption", request, context)
+    @on_leader
+    async def SetEncryption(
+        self, hub: "AgentHub", request: pb.SetEncryptionRequest
+    ) -> pb.SetEncryptionResponse:
         from orchestra.control.agents.mesh.administration import set_encryption
 
-        return (await set_encryption(hub.sites, request)).SerializeToString()
+        return await set_encryption(hub.sites, request)
 
-    async def RotateKeys(self, request: pb.RotateKeysRequest, context: Context) -> bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("RotateKeys", request, context)
+    @on_leader
+    async def RotateKeys(self, hub: "AgentHub", request: pb.RotateKeysRequest) -> pb.RotateKeysResponse:
         from orchestra.control.agents.mesh.administration import rotate_keys
 
-        return (await rotate_keys(hub.sites)).SerializeToString()
+        return await rotate_keys(hub.sites)
 
-    async def Invite(self, request: pb.InviteRequest, context: Context) -> bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("Invite", request, context)
+    @on_leader
+    async def Invite(self, hub: "AgentHub", request: pb.InviteRequest) -> "Mesh":
         from orchestra.control.agents.mesh.administration import invite
 
-        return (await invite(hub.sites, request)).SerializeToString()
+        return await invite(hub.sites, request)
 
-    async def RevokeInvitation(self, request: pb.RevokeInvitationRequest, context: Context) -> bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("RevokeInvitation", request, context)
+    @on_leader
+    async def RevokeInvitation(
+        self, hub: "AgentHub", request: pb.RevokeInvitationRequest
+    ) -> pb.RevokeInvitationResponse:
         from orchestra.control.agents.mesh.administration import revoke_invitation
 
         await revoke_invitation(hub.sites, request.name)
-        return pb.RevokeInvitationResponse().SerializeToString()
+        return pb.RevokeInvitationResponse()

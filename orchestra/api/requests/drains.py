@@ -49,10 +49,7 @@ class DrainsService:
             return await (await self._create_drainer()).step(request, authorize)
         if caller.is_constrained:
             raise Forbidden("only the leader can keep the limits of this impersonation: ask it directly")
-        method = f"/{DRAINS.full_name}/Step"
-        return pb.DrainProgress.FromString(
-            await self._forwarding.unary(method, request.SerializeToString(), context)
-        )
+        return pb.DrainProgress.FromString(await self._forwarding.unary(DRAINS, "Step", request, context))
 
     async def step_as_json(self, body: bytes) -> bytes:
         """Like `Step`, with both messages in protobuf's JSON form."""

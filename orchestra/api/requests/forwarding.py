@@ -1,14 +1,17 @@
-"""Forwards gRPC calls from a follower to the leader, without decoding their messages.
+"""Forwards gRPC calls from a follower to the leader, without decoding the responses.
 
 Only the leader serves the agents' sessions, so only it can serve logs, exec, metrics and the like. A
-forwarded call impersonates the original caller.
+forwarded call impersonates the original caller. Most methods use this through `leader_service.py`.
 """
 
 import asyncio
 import copy
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Final, NoReturn
+
+from google.protobuf.descriptor import ServiceDescriptor
+from google.protobuf.message import Message
 
 from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Channel, Context, Metadata, Tls
@@ -68,68 +71,67 @@ class Forwarding:
         self._siblings.append(sibling)
         return sibling
 
-    def to_address(self, address: str) -> "Forwarding":
-        """Returns a connection to the master at this address, leader or not. The caller closes it."""
-        return Forwarding(self._name, lambda: Leader(name="", address=address), self._tls)
+    async def ask_master(
+        self, address: str, service: ServiceDescriptor, method: str, request: Message, seconds: float
+    ) -> bytes:
+        """Calls the master at an address, leader or not. Raises: ApiError; TimeoutError after `seconds`."""
+        peer = Forwarding(self._name, lambda: Leader(name="", address=address), self._tls)
+        try:
+            async with asyncio.timeout(seconds):
+                return await peer.unary(service, method, request, context=None)
+        finally:
+            await peer.close()
 
-    async def unary(self, method: str, request: bytes, context: Context | None) -> bytes:
+    async def unary(
+        self, service: ServiceDescriptor, method: str, request: Message, context: Context | None
+    ) -> bytes:
         """Forwards a unary call; returns the encoded response.
 
         Raises: Unavailable when there is no leader, it cannot be reached, or this master has just become it.
         """
-        channel = await self._acquire(context)
-        seconds_left = _time_left(context)
-        try:
-            response: bytes = await channel.unary_unary(method)(
-                request,
+        async with self._connection(context) as channel:
+            seconds_left = _time_left(context)
+            response: bytes = await channel.unary_unary(path_of(service.methods_by_name[method]))(
+                request.SerializeToString(),
                 timeout=UNARY_SECONDS_DEFAULT if seconds_left is None else seconds_left,
                 metadata=self._metadata(),
             )
             return response
-        except CallError as error:
-            await self._raise(error, context)
-        finally:
-            await self._release(channel)
 
     async def stream(
-        self, method: str, request: bytes, context: Context | None
+        self,
+        service: ServiceDescriptor,
+        method: str,
+        request: Message | AsyncIterator[bytes],
+        context: Context | None,
+        metadata: Metadata = (),
     ) -> AsyncGenerator[bytes, None]:
-        """Forwards a server-streaming call, and yields the encoded responses. It raises like `unary`."""
+        """Forwards a stream with additional `metadata`, and yields its encoded responses.
 
-        def begin(channel: Channel, caller: Metadata) -> Call:
-            return channel.unary_stream(method)(request, timeout=_time_left(context), metadata=caller)
-
-        async with aclosing(self._responses(begin, context)) as responses:
-            async for response in responses:
-                yield response
-
-    async def bidirectional(
-        self, method: str, requests: AsyncIterator[bytes], context: Context | None, metadata: Metadata = ()
-    ) -> AsyncGenerator[bytes, None]:
-        """Forwards a bidirectional stream, with additional `metadata`. It raises like `unary`."""
-
-        def begin(channel: Channel, caller: Metadata) -> Call:
-            return channel.stream_stream(method)(
-                requests, timeout=_time_left(context), metadata=(*caller, *metadata)
-            )
-
-        async with aclosing(self._responses(begin, context)) as responses:
-            async for response in responses:
-                yield response
+        `request` is the only request, or the encoded ones of a bidirectional stream. It raises like `unary`.
+        """
+        path = path_of(service.methods_by_name[method])
+        async with self._connection(context) as channel:
+            metadata = (*self._metadata(), *metadata)
+            seconds = _time_left(context)
+            if isinstance(request, Message):
+                encoded = request.SerializeToString()
+                call = channel.unary_stream(path)(encoded, timeout=seconds, metadata=metadata)
+            else:
+                call = channel.stream_stream(path)(request, timeout=seconds, metadata=metadata)
+            try:
+                async for response in call:
+                    yield response
+            finally:
+                call.cancel()
 
     async def reaches_leader(self, context: Context) -> bool:
         """Whether a call could be forwarded now. It waits for at most REACH_SECONDS."""
         try:
-            channel = await self._acquire(context)
-        except Unavailable:
-            return False
-        try:
-            async with asyncio.timeout(REACH_SECONDS):
+            async with self._connection(context) as channel, asyncio.timeout(REACH_SECONDS):
                 await channel.connected()
-        except (ConnectionRefusedError, TimeoutError):
+        except (Unavailable, ConnectionRefusedError, TimeoutError):
             return False
-        finally:
-            await self._release(channel)
         return True
 
     @asynccontextmanager
@@ -138,30 +140,23 @@ class Forwarding:
 
         The stream's messages are serialized protobuf (`bytes`). It raises like `unary`.
         """
+        async with self._connection(context) as channel:
+            call = channel.stream_stream(_SESSION)(metadata=(*self._metadata(), *metadata))
+            try:
+                yield call
+            finally:
+                call.cancel()
+
+    @asynccontextmanager
+    async def _connection(self, context: Context | None) -> AsyncIterator[Channel]:
+        """Lends the channel to the leader for one call, and passes the call's error on to the caller."""
         channel = await self._acquire(context)
-        call = channel.stream_stream(_SESSION)(metadata=(*self._metadata(), *metadata))
         try:
-            yield call
+            yield channel
         except CallError as error:
             # The call refers to its error, so the error's traceback would create a reference cycle.
             await self._raise(error.with_traceback(None), context)
         finally:
-            call.cancel()
-            await self._release(channel)
-
-    async def _responses(
-        self, begin: Callable[[Channel, Metadata], Call], context: Context | None
-    ) -> AsyncGenerator[bytes, None]:
-        metadata = self._metadata()
-        channel = await self._acquire(context)
-        call = begin(channel, metadata)
-        try:
-            async for response in call:
-                yield response
-        except CallError as error:
-            await self._raise(error, context)
-        finally:
-            call.cancel()
             await self._release(channel)
 
     async def close(self) -> None:

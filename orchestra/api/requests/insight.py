@@ -9,11 +9,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
-from google.protobuf.message import Message
-
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.waiting import first_of
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -33,15 +32,21 @@ INSIGHT: Final = pb.DESCRIPTOR.services_by_name["Insight"]
 _RETRY_SECONDS: Final = 1.0
 
 
-class Insight:
-    """The capitalized methods are the service's RPCs. Their `context` is None for a REST request."""
+class Insight(LeaderService["InsightLeader"]):
+    """The capitalized methods are the service's RPCs."""
 
     def __init__(self, objects: ObjectStore, forwarding: Forwarding) -> None:
+        super().__init__(INSIGHT, forwarding)
         self._objects = objects
-        self._forwarding = forwarding
         self.history = ClusterHistory(self._now())
         # The object that answers requests while this master leads, and None while it does not.
         self._leader: InsightLeader | None = None
+
+    def leading(self) -> "InsightLeader | None":
+        """Raises Forbidden for a constrained impersonation, whose limits a follower cannot pass on."""
+        if CALLER.get().is_constrained:
+            raise Forbidden("this request shows all that a user may read, so it needs the verb impersonate")
+        return self._leader
 
     def _now(self) -> float:
         return self._objects.clock.wall_ns() / NS_PER_SECOND
@@ -71,7 +76,7 @@ class Insight:
         # Request the ten minutes before our newest sample again, because our copy of them may be incomplete.
         request = pb.CopyRequest(since=max(0, newest_sample_seconds - 2 * STEP_SECONDS))
         try:
-            async with aclosing(self._stream("CopyHistory", request, None)) as parts:
+            async with aclosing(self.forwarding.stream(INSIGHT, "CopyHistory", request, None)) as parts:
                 async for part in parts:
                     self.history.add_part(pb.HistoryPart.FromString(part))
         except ApiError as error:
@@ -83,81 +88,56 @@ class Insight:
         CALLER.set(MasterCaller())
         await self.AddMarks(entries)
 
+    @streams_on_leader
     async def Overview(
-        self, request: pb.OverviewRequest, context: Context | None = None
+        self, leader: "InsightLeader", request: pb.OverviewRequest
     ) -> AsyncGenerator[bytes, None]:
         """Yields encoded updates of the cluster's overview. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            async with aclosing(self._stream("Overview", request, context)) as forwarded:
-                async for encoded in forwarded:
-                    yield encoded
-            return
-        async with aclosing(self._leader.overview(request)) as updates:
+        async with aclosing(leader.overview(request)) as updates:
             async for update in updates:
                 yield update.SerializeToString(deterministic=True)
 
-    async def Why(self, request: pb.Ref, context: Context | None = None) -> pb.Explanation:
+    @on_leader
+    async def Why(self, leader: "InsightLeader", request: pb.Ref) -> pb.Explanation:
         """Explains the state of an object. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.Explanation.FromString(await self._forward("Why", request, context))
-        return await self._leader.why(request)
+        return await leader.why(request)
 
-    async def WhyUrl(self, request: pb.UrlRequest, context: Context | None = None) -> pb.Explanation:
+    @on_leader
+    async def WhyUrl(self, leader: "InsightLeader", request: pb.UrlRequest) -> pb.Explanation:
         """Explains how the cluster's routing rules handle a URL. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.Explanation.FromString(await self._forward("WhyUrl", request, context))
-        return await self._leader.why_url(request.url)
+        return await leader.why_url(request.url)
 
-    async def History(self, request: pb.HistoryRequest, context: Context | None = None) -> pb.HistoryResponse:
+    @on_leader
+    async def History(self, leader: "InsightLeader", request: pb.HistoryRequest) -> pb.HistoryResponse:
         """Returns samples and timeline entries. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.HistoryResponse.FromString(await self._forward("History", request, context))
-        return await self._leader.query_history(request, self._now())
+        return await leader.query_history(request, self._now())
 
-    async def Claims(self, request: pb.ClaimsRequest, context: Context | None = None) -> pb.ClaimsResponse:
+    @on_leader
+    async def Claims(self, leader: "InsightLeader", request: pb.ClaimsRequest) -> pb.ClaimsResponse:
         """Returns the disk usage of PersistentVolumeClaims. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.ClaimsResponse.FromString(await self._forward("Claims", request, context))
-        return await self._leader.claims(request)
+        return await leader.claims(request)
 
-    async def ListTraffic(self, request: pb.Ref, context: Context | None = None) -> pb.TrafficResponse:
+    @on_leader
+    async def ListTraffic(self, leader: "InsightLeader", request: pb.Ref) -> pb.TrafficResponse:
         """Returns the rates of routes' requests. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.TrafficResponse.FromString(await self._forward("ListTraffic", request, context))
-        return await self._leader.traffic(request)
+        return await leader.traffic(request)
 
-    async def AccessLog(
-        self, request: pb.AccessLogRequest, context: Context | None = None
-    ) -> pb.AccessLogResponse:
+    @on_leader
+    async def AccessLog(self, leader: "InsightLeader", request: pb.AccessLogRequest) -> pb.AccessLogResponse:
         """Returns a route's latest log lines. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.AccessLogResponse.FromString(await self._forward("AccessLog", request, context))
-        return await self._leader.access_log(request)
+        return await leader.access_log(request)
 
-    async def Exposure(
-        self, request: pb.ExposureRequest, context: Context | None = None
-    ) -> pb.ExposureResponse:
+    @on_leader
+    async def Exposure(self, leader: "InsightLeader", request: pb.ExposureRequest) -> pb.ExposureResponse:
         """Returns what can be reached from where. Raises: ApiError."""
-        _refuse_constrained()
-        if self._leader is None:
-            return pb.ExposureResponse.FromString(await self._forward("Exposure", request, context))
-        return await self._leader.exposure()
+        return await leader.exposure()
 
     async def ListDestinations(
         self, request: pb.DestinationsRequest, context: Context
-    ) -> pb.DestinationsResponse:
-        """Returns the state of the destinations of notifications. Raises: ApiError."""
+    ) -> pb.DestinationsResponse | bytes:
+        """Returns the state of the destinations of notifications. A constrained impersonation may ask too."""
         if self._leader is None:
-            return pb.DestinationsResponse.FromString(
-                await self._forward("ListDestinations", request, context)
-            )
+            return await self.forwarding.unary(INSIGHT, "ListDestinations", request, context)
         return self._leader.destinations()
 
     async def CopyHistory(self, request: pb.CopyRequest, context: Context) -> AsyncGenerator[Any, None]:
@@ -173,25 +153,11 @@ class Insight:
         """Adds another master's timeline entries to the history. Raises: ApiError."""
         _require_master()
         if self._leader is None:
-            await self._forward("AddMarks", request, context)
+            await self.forwarding.unary(INSIGHT, "AddMarks", request, context)
         else:
             for entry in request.marks:
                 self._leader.timeline_recorder.add(entry)
         return pb.AddMarksResponse()
-
-    def _stream(self, method: str, request: Message, context: Context | None) -> AsyncGenerator[bytes, None]:
-        return self._forwarding.stream(f"/{INSIGHT.full_name}/{method}", request.SerializeToString(), context)
-
-    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
-        return await self._forwarding.unary(
-            f"/{INSIGHT.full_name}/{method}", request.SerializeToString(), context
-        )
-
-
-def _refuse_constrained() -> None:
-    """Raises Forbidden for a constrained impersonation, whose limits a follower cannot pass to the leader."""
-    if CALLER.get().is_constrained:
-        raise Forbidden("this request shows all that a user may read, so it needs the verb impersonate")
 
 
 def _require_master() -> None:

@@ -45,9 +45,8 @@ PORT_MAX: Final = 65535
 # connect, and checks for that at this interval.
 _RECONNECT_SECONDS = 5.0
 _RECONNECT_POLL_SECONDS: Final = 0.02
-_READ_LOG_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/Read"
-_LIST_DELETED_METHOD: Final = f"/{api.DESCRIPTOR.services_by_name['Logs'].full_name}/ListDeleted"
-_OPEN_STREAM_METHOD: Final = f"/{streams.DESCRIPTOR.services_by_name['Streams'].full_name}/Open"
+_LOGS: Final = api.DESCRIPTOR.services_by_name["Logs"]
+_STREAMS: Final = streams.DESCRIPTOR.services_by_name["Streams"]
 # The pod subresource that authorizes each type of StreamRequest.
 _SUBRESOURCES: Final = {"exec": "exec", "attach": "attach", "port": "portforward", "use": "portforward"}
 
@@ -68,7 +67,7 @@ class PodStreams:
     def log(self, request: api.LogRequest, context: Context | None = None) -> AsyncGenerator[bytes, None]:
         """Yields a container's log as encoded LogChunks. Raises: ApiError."""
         if (hub := self._hub()) is None:
-            return self._forwarding.stream(_READ_LOG_METHOD, request.SerializeToString(), context)
+            return self._forwarding.stream(_LOGS, "Read", request, context)
         return self._log(hub, request)
 
     def open(
@@ -76,9 +75,7 @@ class PodStreams:
     ) -> AsyncGenerator[bytes, None]:
         """Sends encoded StreamInputs to the agent, and yields its encoded StreamOutputs. Raises: ApiError."""
         if (hub := self._hub()) is None:
-            return self._forwarding.bidirectional(
-                _OPEN_STREAM_METHOD, _prepend_open_request(request, inputs), context
-            )
+            return self._forwarding.stream(_STREAMS, "Open", _prepend_open_request(request, inputs), context)
         if request.HasField("use"):
             # Imported here because it needs the control plane's modules, which a leader has loaded.
             from orchestra.control.agents.requests.service_use import use_service
@@ -90,7 +87,7 @@ class PodStreams:
     async def deleted_pods(self, request: api.DeletedPodsRequest, context: Context) -> bytes:
         """Returns an encoded DeletedPodList. Raises: ApiError."""
         if (hub := self._hub()) is None:
-            return await self._forwarding.unary(_LIST_DELETED_METHOD, request.SerializeToString(), context)
+            return await self._forwarding.unary(_LOGS, "ListDeleted", request, context)
         from orchestra.control.agents.deleted_pods import find_deleted_pods
 
         return (await find_deleted_pods(hub, request)).SerializeToString()

@@ -7,11 +7,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import Message
-
-from orchestra.aio.rpc.contract import Context
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader
 from orchestra.api.requests.objects import list_bounded_page, parse_selectors
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages
 from orchestra.api.requests.pod_streams import session_of_node
@@ -27,13 +25,12 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
-_SERVICE: Final = metrics.DESCRIPTOR.services_by_name["Metrics"].full_name
 # How many agents are queried concurrently.
 _CONCURRENT_QUERIES_MAX: Final = 500
 
 
-class MetricsService:
-    """The capitalized methods are the service's RPCs. Their `context` is None for a REST request.
+class MetricsService(LeaderService["AgentHub"]):
+    """The capitalized methods are the service's RPCs.
 
     `hub` returns the AgentHub while this master leads, and otherwise None.
     """
@@ -41,28 +38,23 @@ class MetricsService:
     def __init__(
         self, objects: ObjectStore, hub: "Callable[[], AgentHub | None]", forwarding: Forwarding
     ) -> None:
+        super().__init__(metrics.DESCRIPTOR.services_by_name["Metrics"], forwarding)
         self._objects = objects
         self._hub = hub
-        self._forwarding = forwarding
 
-    async def Nodes(
-        self, request: metrics.NodesRequest, context: Context | None = None
-    ) -> metrics.NodesResponse:
+    def leading(self) -> "AgentHub | None":
+        return self._hub()
+
+    @on_leader
+    async def Nodes(self, hub: "AgentHub", request: metrics.NodesRequest) -> metrics.NodesResponse:
         """Returns the usage of nodes, from their latest heartbeats. Raises: ApiError."""
-        hub = self._hub()
-        if hub is None:
-            return metrics.NodesResponse.FromString(await self._forward("Nodes", request, context))
         nodes, token = await self._find(NODE, request)
         usages = [_node_usage(hub, node) async for node in _decoded(NODE, nodes)]
         return metrics.NodesResponse(nodes=usages, continue_token=token)
 
-    async def Pods(
-        self, request: metrics.PodsRequest, context: Context | None = None
-    ) -> metrics.PodsResponse:
+    @on_leader
+    async def Pods(self, hub: "AgentHub", request: metrics.PodsRequest) -> metrics.PodsResponse:
         """Returns the usage of running pods, which it requests from their agents. Raises: ApiError."""
-        hub = self._hub()
-        if hub is None:
-            return metrics.PodsResponse.FromString(await self._forward("Pods", request, context))
         pods, token = await self._find(POD, request, request.namespace, request.field_selector)
         # By UID, the name, namespace and labels of each running pod, as an encoded PodUsage. Keeping the
         # decoded pods would take too much memory.
@@ -95,18 +87,16 @@ class MetricsService:
                     response.pods[-1].MergeFromString(running[usage.uid])
         return response
 
-    async def Stats(self, request: metrics.StatsRequest, context: Context | None = None) -> metrics.NodeStats:
+    @on_leader
+    async def Stats(self, hub: "AgentHub", request: metrics.StatsRequest) -> metrics.NodeStats:
         """Returns the measurements of one node. Raises: ApiError.
 
         `request.detail` selects which fields of the response are filled: `counters` (such as the CPU time of
         the node, its pods and their containers), `pods` (each pod's current usage), or `exposition` (the
         agent's own metrics in Prometheus' text format).
         """
-        hub = self._hub()
         # The name may have the form that the `proxy` subresource accepts, `[SCHEME:]NAME[:PORT]`.
         node = parse_target(request.name).name
-        if hub is None:
-            return metrics.NodeStats.FromString(await self._forward("Stats", request, context))
         # This raises Unavailable if the agent is not connected.
         session = session_of_node(hub, node)
         # These details get an empty response, as does an unknown one:
@@ -131,9 +121,6 @@ class MetricsService:
             values["cpu_millis"] = heartbeat.cpu_millis
             values.setdefault("working_set_bytes", heartbeat.memory_bytes)
         return stats
-
-    async def _forward(self, method: str, request: Message, context: Context | None) -> bytes:
-        return await self._forwarding.unary(f"/{_SERVICE}/{method}", request.SerializeToString(), context)
 
     async def _find(
         self,

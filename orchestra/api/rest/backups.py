@@ -30,9 +30,8 @@ def add_backups(routes: Routes, server: ApiServer) -> None:
     def add(
         path: str,
         service: ServiceDescriptor,
-        method: Callable[[_Request, None], Awaitable[Message | bytes]],
+        method: Callable[[_Request, None], Awaitable[Message]],
         request_type: type[_Request],
-        response_type: type[Message],
         **flags: bool,
     ) -> None:
         rule = rules[f"/{service.full_name}/{method.__name__}"]
@@ -41,16 +40,13 @@ def add_backups(routes: Routes, server: ApiServer) -> None:
             request = fill_request(request_type(), call.query)
             for right in rule(request) or ():
                 await CALLER.get().require(right)
-            response = await method(request, None)
-            return await json_reply(
-                response_type.FromString(response) if isinstance(response, bytes) else response
-            )
+            return await json_reply(await method(request, None))
 
         routes.add_non_resource(f"/backups/v1/{path}", answer, checks_rights=True, **flags)
 
     recovery = server.recovery
-    add("report", BACKUP_LEDGER, server.backup_ledger.GetReport, ledger.ReportRequest, ledger.Report)
-    add("list", RECOVERY, recovery.List, pb.Selection, pb.Listing, is_stream=True)
-    add("restore", RECOVERY, recovery.Restore, pb.RestoreRequest, pb.Run, is_posted=True)
-    add("run", RECOVERY, recovery.GetRun, pb.RunRequest, pb.Run)
-    add("cancel", RECOVERY, recovery.CancelRun, pb.RunRequest, pb.Run, is_posted=True)
+    add("report", BACKUP_LEDGER, server.backup_ledger.GetReport, ledger.ReportRequest)
+    add("list", RECOVERY, recovery.List, pb.Selection, is_stream=True)
+    add("restore", RECOVERY, recovery.Restore, pb.RestoreRequest, is_posted=True)
+    add("run", RECOVERY, recovery.GetRun, pb.RunRequest)
+    add("cancel", RECOVERY, recovery.CancelRun, pb.RunRequest, is_posted=True)

@@ -42,28 +42,28 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     """Adds the paths. Every user may request them: the service returns only what that user may read."""
 
     async def why(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.Why(fill_request(pb.Ref(), call.query)))
+        return await json_reply(await insight.Why(fill_request(pb.Ref(), call.query), None))
 
     async def why_url(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.WhyUrl(fill_request(pb.UrlRequest(), call.query)))
+        return await json_reply(await insight.WhyUrl(fill_request(pb.UrlRequest(), call.query), None))
 
     async def history(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.History(fill_request(pb.HistoryRequest(), call.query)))
+        return await json_reply(await insight.History(fill_request(pb.HistoryRequest(), call.query), None))
 
     async def claims(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.Claims(pb.ClaimsRequest(claims=call.query.all("claims"))))
+        return await json_reply(await insight.Claims(pb.ClaimsRequest(claims=call.query.all("claims")), None))
 
     async def traffic(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query)))
+        return await json_reply(await insight.ListTraffic(fill_request(pb.Ref(), call.query), None))
 
     async def exposure(call: RestCall) -> HttpResponse:
-        return await json_reply(await insight.Exposure(pb.ExposureRequest()))
+        return await json_reply(await insight.Exposure(pb.ExposureRequest(), None))
 
     async def mesh(call: RestCall) -> HttpResponse:
         await CALLER.get().require(READ_MESH)
         status = await sites.Status(sites_pb.StatusRequest(), None)
         encode = partial(_mesh_json, status)
-        is_large = len(status) > _LARGE_REPLY_BYTES
+        is_large = status.ByteSize() > _LARGE_REPLY_BYTES
         return HttpResponse(
             200, _HEADERS, await compute_in_thread_if(is_large, encode, queue_name="encoding")
         )
@@ -73,7 +73,7 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
 
         async def run(send: Send) -> None:
             try:
-                async with aclosing(insight.Overview(request)) as updates:
+                async with aclosing(insight.Overview(request, None)) as updates:
                     async for update in updates:
                         # Each update is a serialized `OverviewUpdate`.
                         is_large = len(update) > _LARGE_UPDATE_BYTES
@@ -142,8 +142,8 @@ def _json(message: Message) -> bytes:
     return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode()
 
 
-def _mesh_json(status: bytes) -> bytes:
-    return json.dumps(mesh_data(sites_pb.MeshStatus.FromString(status)), separators=(",", ":")).encode()
+def _mesh_json(status: sites_pb.MeshStatus) -> bytes:
+    return json.dumps(mesh_data(status), separators=(",", ":")).encode()
 
 
 def _json_with_cached_items(message: Message, field: str, json_of: Callable[[bytes], bytes]) -> bytes:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.actor import Actor, Factory, OnDemand, Runnable
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
+from orchestra.api.grpc.backup_ledger import LedgerParts
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.runner import Controller
@@ -52,9 +53,9 @@ class MasterServices:
         )
         # Those of the current control plane.
         self._metrics_services: MetricsServices | None = None
-        parts.server.backup_ledger.reporter = self._backup_reporter
-        parts.server.backup_ledger.switch = self._backup_switch
-        parts.server.backup_ledger.chooser = self._backup_coverage
+        parts.server.backup_ledger.parts = LedgerParts(
+            self._backup_reporter, self._backup_switch, self._backup_coverage
+        )
         self._coverage: Coverage | None = None
         parts.server.recovery.recoverer = self._recoverer
         self._recovery: RecoveryRunner | None = None

@@ -7,8 +7,6 @@ fault may have taken the leader away.
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from google.protobuf.message import Message
-
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.rpc.metadata import FORWARDED_BY
@@ -16,6 +14,7 @@ from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.members import Members
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.api.requests.leader_service import LeaderService, on_leader
 from orchestra.base.errors import NotSupported
 from orchestra.pb import faults_v1_holders_pb2 as holders_pb
 from orchestra.pb import faults_v1_pb2 as pb
@@ -35,7 +34,7 @@ async def _refuse(command: bytes) -> bytes:
     raise NotSupported("this master cannot be the target of a fault")
 
 
-class FaultsService:
+class FaultsService(LeaderService["AgentHub"]):
     def __init__(
         self,
         objects: ObjectStore,
@@ -44,18 +43,17 @@ class FaultsService:
         info: MasterInfo,
         members: Members | None,
     ) -> None:
+        super().__init__(FAULTS, forwarding)
         self._info = info
         self._members = members
         self._objects = objects
         self._agents = agents
-        self._forwarding = forwarding
         # Takes an encoded Command for this master, and returns the encoded Daemon.
         self.execute_here: Callable[[bytes], Awaitable[bytes]] = _refuse
         self._loaded: Holders | None = None
 
-    async def _forward(self, method: str, request: Message, context: Context) -> bytes:
-        path = f"/{FAULTS.full_name}/{method}"
-        return await self._forwarding.unary(path, request.SerializeToString(), context)
+    def leading(self) -> "AgentHub | None":
+        return self._agents.hub
 
     async def _holders(self) -> "Holders":
         await import_in_thread("orchestra.api.grpc.faults.holders")
@@ -71,12 +69,12 @@ class FaultsService:
             from orchestra.api.grpc.faults.holders import audit_request
 
             audit_request(request.id, request)
-            return await self._forward("Inject", request, context)
+            return await self.forwarding.unary(FAULTS, "Inject", request, context)
         await import_in_thread("orchestra.api.grpc.faults.injection")
         from orchestra.api.grpc.faults.daemons import Daemons
         from orchestra.api.grpc.faults.injection import Injection
 
-        daemons = Daemons(hub, self._forwarding, self.execute_here)
+        daemons = Daemons(hub, self.forwarding, self.execute_here)
         via = str(dict(context.invocation_metadata()).get(FORWARDED_BY, ""))
         return await Injection(store, self._info, self._members, daemons, hub, via).run(request)
 
@@ -99,14 +97,12 @@ class FaultsService:
     async def Report(self, request: holders_pb.HolderReport, context: Context) -> holders_pb.HolderReply:
         return await (await self._holders()).report(request)
 
-    async def StartProbe(self, request: pb.StartProbeRequest, context: Context) -> pb.Probe | bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("StartProbe", request, context)
+    @on_leader
+    async def StartProbe(self, hub: "AgentHub", request: pb.StartProbeRequest) -> pb.Probe:
         return await (await self._probes(hub)).start(request)
 
-    async def ReadProbe(self, request: pb.ReadProbeRequest, context: Context) -> pb.ReadProbeResponse | bytes:
-        if (hub := self._agents.hub) is None:
-            return await self._forward("ReadProbe", request, context)
+    @on_leader
+    async def ReadProbe(self, hub: "AgentHub", request: pb.ReadProbeRequest) -> pb.ReadProbeResponse:
         return await (await self._probes(hub)).read(request)
 
     async def _probes(self, hub: "AgentHub") -> "ProbeCalls":

@@ -16,7 +16,7 @@ from orchestra.pb import streams_v1_pb2 as streams
 
 log = get_logger("faults")
 
-_EXECUTE: Final = f"/{pb.DESCRIPTOR.services_by_name['FaultHolders'].full_name}/Execute"
+_HOLDERS: Final = pb.DESCRIPTOR.services_by_name["FaultHolders"]
 _ANSWER_SECONDS: Final = 15.0
 # An agent that a fault has just let go, or that follows a new leader, is back within this time.
 _RECONNECT_SECONDS: Final = 10.0
@@ -63,14 +63,11 @@ class Daemons:
         """An `address` of None is this master."""
         if address is None:
             return pb.Daemon.FromString(await self._execute_here(command.SerializeToString()))
-        peer = self._forwarding.to_address(address)
         try:
-            async with asyncio.timeout(seconds):
-                return pb.Daemon.FromString(await peer.unary(_EXECUTE, command.SerializeToString(), None))
+            answer = await self._forwarding.ask_master(address, _HOLDERS, "Execute", command, seconds)
         except TimeoutError:
             raise PreconditionFailed(f"the master at {address} does not answer") from None
-        finally:
-            await peer.close()
+        return pb.Daemon.FromString(answer)
 
 
 async def or_error(answer: Awaitable[pb.Daemon]) -> pb.Daemon | ApiError:

@@ -32,7 +32,7 @@ from orchestra.store.objects import ObjectStore
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub
 
-_QUERY_PATH: Final = "/orchestra.vpn.v1.Vpn/QueryGateway"
+_VPN: Final = pb.DESCRIPTOR.services_by_name["Vpn"]
 _LIST: Final = Attributes("list", ORCHESTRA_API_GROUP, "vpnclients")
 # How long a call waits for the gateway to apply a change, and how often it asks meanwhile.
 _APPLY_SECONDS: Final = 20.0
@@ -161,8 +161,10 @@ class VpnHandlers:
         """Asks a node's agent for its state as a gateway. If it does not answer, the result has no key."""
         hub = self._hub()
         if hub is None:
-            request = pb.QueryGatewayRequest(node=node).SerializeToString()
-            return pb.GatewayState.FromString(await self._forwarding.unary(_QUERY_PATH, request, context))
+            request = pb.QueryGatewayRequest(node=node)
+            return pb.GatewayState.FromString(
+                await self._forwarding.unary(_VPN, "QueryGateway", request, context)
+            )
         session = hub.session(node)
         if session is None:
             return pb.GatewayState(problem="its agent is not connected")

@@ -41,7 +41,7 @@ class UsageApi:
                 NodeMetrics(usage=_resource_list(node.usage), **self._common_fields(node, namespace=None)),
                 node.usage,
             )
-            for node in (await self._usage.Nodes(request)).nodes
+            for node in (await self._usage.Nodes(request, None)).nodes
             if node.HasField("usage")
         ]
         return await _respond(call, [row for row in rows if fields.matches(row[0])])
@@ -54,7 +54,9 @@ class UsageApi:
             field_selector=call.query.text("fieldSelector"),
         )
         rows: list[Row] = []
-        for pod in sorted((await self._usage.Pods(request)).pods, key=lambda pod: (pod.namespace, pod.name)):
+        for pod in sorted(
+            (await self._usage.Pods(request, None)).pods, key=lambda pod: (pod.namespace, pod.name)
+        ):
             rendered = PodMetrics(**self._common_fields(pod, pod.namespace))
             total = metrics.Usage()
             for each in pod.containers:

@@ -38,9 +38,9 @@ LISTED_MAX: Final = 3000
 class UsageSource(Protocol):
     """The methods of the master's gRPC service Metrics that return the current resource usage."""
 
-    async def Nodes(self, request: metrics.NodesRequest, /) -> metrics.NodesResponse: ...
+    async def Nodes(self, request: metrics.NodesRequest, context: None, /) -> metrics.NodesResponse: ...
 
-    async def Pods(self, request: metrics.PodsRequest, /) -> metrics.PodsResponse: ...
+    async def Pods(self, request: metrics.PodsRequest, context: None, /) -> metrics.PodsResponse: ...
 
 
 class _StoreReader:
@@ -77,14 +77,14 @@ class _StoreReader:
 
     async def node_usage(self, *, timeout: float) -> Sequence[metrics.NodeUsage]:
         await self._require(Attributes("list", "metrics.k8s.io", "nodes"))
-        return list((await self._usage.Nodes(metrics.NodesRequest())).nodes)
+        return list((await self._usage.Nodes(metrics.NodesRequest(), None)).nodes)
 
     async def pod_usage(
         self, namespace: str, *, labels: str = "", fields: str = "", timeout: float
     ) -> metrics.PodsResponse:
         await self._require(Attributes("list", "metrics.k8s.io", "pods", namespace))
         request = metrics.PodsRequest(namespace=namespace, label_selector=labels, field_selector=fields)
-        return await self._usage.Pods(request)
+        return await self._usage.Pods(request, None)
 
     async def list(self, kind: Kind, namespace: str, *, labels: str = "", limit: int = 0) -> Any:
         await self._require(listing(kind, namespace))
