@@ -76,7 +76,7 @@ class LongLeaseHolder(Actor):
         self._report()
 
     def adopt(self, uid: str) -> None:
-        """Covers a pod that an earlier agent process has started, perhaps one that knew no long lease."""
+        """Covers a pod that an earlier agent process has started."""
         self._pods.add(uid)
 
     async def admit(self, uid: str) -> None:

@@ -71,8 +71,7 @@ def readable_options(pod: core.Pod) -> Mapping[str, ContainerOptions]:
 def allowed_options(pod: core.Pod) -> Mapping[str, ContainerOptions]:
     """Returns the options by container name. Raises: SecurityFailure if they are invalid or forbidden.
 
-    No master checks the options of a static pod. A master of an earlier release admits a pod without
-    checking its options.
+    No master checks the options of a static pod. A stored pod may also predate a check.
     """
     try:
         options_by_container = _parse_cached(pod.metadata.annotations[DOCKER_OPTIONS])

@@ -94,7 +94,7 @@ class _Sender:
             self.receiver_tree[frame.entry.path] = frame.entry
             frame = frames.receive()
         # `frame` is now the `end` frame. Its field `room` is the [bytes, inodes] that the receiver can use
-        # before its node evicts pods. Receivers of older releases leave it empty.
+        # before its node evicts pods. It is empty for a backup, which has no receiver.
         self._receiver_space = list(frame.room)
 
     def check_space(self) -> None:

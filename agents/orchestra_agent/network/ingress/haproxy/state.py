@@ -111,7 +111,7 @@ class ProxyState:
         fields["frontends"] = {key: Frontend(*values) for key, values in fields["frontends"].items()}
         fields["slots"] = {key: BackendSlot(*values) for key, values in fields["slots"].items()}
         fields["steps"] = set(map(tuple, fields["steps"]))
-        fields["resources"] = {Resource(*values) for values in fields.get("resources", ())}
+        fields["resources"] = {Resource(*values) for values in fields["resources"]}
         return cls(**fields)
 
 

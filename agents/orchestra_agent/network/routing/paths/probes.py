@@ -1,8 +1,8 @@
 """The format of the probes with which nodes test the network paths between them.
 
-A probe is an ICMP echo request, so the other node's kernel replies even while the agent there is busy, down
-or too old to know about probes. For most kinds of probes, a working agent sends a second reply. It captures
-probes with a packet socket, as tcpdump does, so it replies even if its node's firewall drops pings.
+A probe is an ICMP echo request, so the other node's kernel replies even while the agent there is busy or
+down. For most kinds of probes, a working agent sends a second reply. It captures probes with a packet socket,
+as tcpdump does, so it replies even if its node's firewall drops pings.
 
 A node's *gateway* is the first host address of its pod CIDR, such as 10.244.1.1.
 

@@ -36,10 +36,9 @@ class PodRequest(TypedDict):
 
 
 class ContainerRequest(TypedDict):
-    """The request of four operations on a container.
+    """The request of three operations on a container.
 
-    `kill` kills it, `attach` asks for a descriptor of its stdin, `end_input` closes its stdin, and
-    `acknowledge` makes the spawner drop the ContainerRecord of a container that has ended.
+    `kill` kills it, `attach` asks for a descriptor of its stdin, and `end_input` closes its stdin.
     """
 
     # One run of a container, as POD_UID/CONTAINER_NAME/RUN.

@@ -390,17 +390,12 @@ class Spawner(state.Serializable):
         return {"ok": True, "usage": usage, "folders": cgroups.folders, "pid": os.getpid()}
 
     def _do_remember(self, request: requests.RememberRequest) -> replies.Reply:
-        """Stores a checkpoint, and acknowledges the ended containers whose exits it records ("settled")."""
+        """Stores a checkpoint, and drops the ended containers whose exits it records ("settled")."""
         self._checkpoints[request["pod"]] = request["blob"]
         for name in request["settled"]:
-            self._do_acknowledge({"container": name})
-        return {"ok": True}
-
-    def _do_acknowledge(self, request: requests.ContainerRequest) -> replies.Reply:
-        """Drops an ended container's entry, which was kept so that the agent could learn how it exited."""
-        process = self._supervisor.processes.get(request["container"])
-        if process is not None and process.ended:
-            del self._supervisor.processes[process.id]
+            process = self._supervisor.processes.get(name)
+            if process is not None and process.ended:
+                del self._supervisor.processes[name]
         return {"ok": True}
 
     def _do_forget(self, request: requests.PodRequest) -> replies.Reply:
