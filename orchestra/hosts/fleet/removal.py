@@ -304,6 +304,8 @@ async def delete_volumes(remote: RemoteHost, data_dir: str) -> None:
         remote.show_note(
             f"warning: what is left in {folder} has a mount point: unmount it, and delete the rest"
         )
+    # A reset keeps the directory's format number together with its volumes.
+    await remote.shell.run('rm -f "$1"/format-[0-9]*', data_dir)
     await remote.shell.run(_REMOVE_IF_EMPTY, data_dir)
 
 

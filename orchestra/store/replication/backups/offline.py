@@ -27,8 +27,8 @@ from orchestra.store.persistence.wal import SEGMENT_BYTES
 from orchestra.store.raft.encoding import decode_configuration
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMetadata
 from orchestra.store.replication.backups.backup import BackupInfo, backup_parts, write_backup
+from orchestra.store.replication.entries import decode_command
 from orchestra.store.replication.storage.datadir import CREATING, RESTORING, SNAPSHOTS, DataDirectory
-from orchestra.store.replication.storage.entries import decode_command
 
 # Takes the restored machine, and yields the files for the data archive as (file name, data, error message).
 # The message is "" unless the data could not be read.

@@ -12,8 +12,8 @@ from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.raft.model import Entry, EntryKind, SnapshotMetadata
+from orchestra.store.replication.entries import decode_command, unpack_entry_header
 from orchestra.store.replication.requests.proposals import ProposalQueue
-from orchestra.store.replication.storage.entries import decode_command, unpack_entry_header
 
 # The most entries that the Raft loop passes to `apply_slice`. Applying them takes a few milliseconds.
 SLICE_ENTRIES = 128

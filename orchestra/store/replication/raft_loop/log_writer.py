@@ -15,6 +15,7 @@ from orchestra.store.kv.contract import NoSpace
 from orchestra.store.persistence.errors import DiskFull
 from orchestra.store.raft.core import RaftCore
 from orchestra.store.raft.model import Entry, EntryKind, RaftRole, Ready
+from orchestra.store.replication.entries import unpack_entry_header
 from orchestra.store.replication.health import (
     DISK_FULL,
     MemberCondition,
@@ -22,7 +23,6 @@ from orchestra.store.replication.health import (
     slow_disk_condition,
 )
 from orchestra.store.replication.requests.proposals import ProposalQueue
-from orchestra.store.replication.storage.entries import unpack_entry_header
 from orchestra.store.replication.storage.io_thread import IoThread
 from orchestra.store.replication.storage.journal import Journal
 

@@ -46,8 +46,8 @@ from orchestra.store.persistence.identity import (
 from orchestra.store.persistence.snapshots import Snapshots, SnapshotWriter
 from orchestra.store.raft.encoding import decode_snapshot_metadata, encode_snapshot_metadata
 from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMetadata
+from orchestra.store.replication.entries import decode_command
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
-from orchestra.store.replication.storage.entries import decode_command
 from orchestra.store.replication.storage.journal import (
     Journal,
     decode_snapshot_header,

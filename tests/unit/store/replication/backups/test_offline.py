@@ -23,9 +23,9 @@ from orchestra.store.raft.encoding import encode_configuration
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.backups.backup import check_backup, restore_backup
 from orchestra.store.replication.backups.offline import save_offline
+from orchestra.store.replication.entries import pack_entry_header
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import DataDirectory
-from orchestra.store.replication.storage.entries import pack_entry_header
 
 CONFIGURATION = Configuration(frozenset((7, 8, 9)), context=b"names")
 BOOTSTRAP = Bootstrap("ab" * 16, 7, "m1", CONFIGURATION)

@@ -13,9 +13,9 @@ from orchestra.store.mvcc.store_format import STORE_FORMAT, put_format
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.backups.backup import backup_parts, restore_backup, store_in_backup
+from orchestra.store.replication.entries import pack_entry_header
 from orchestra.store.replication.storage.bootstrap import single_member
 from orchestra.store.replication.storage.datadir import DataDirectory, identity_of
-from orchestra.store.replication.storage.entries import pack_entry_header
 
 BOOTSTRAP = single_member("m1")
 METADATA = SnapshotMetadata(1, 1, BOOTSTRAP.configuration)
