@@ -50,7 +50,8 @@ async def test_a_node_that_was_restarted_starts_its_pods_without_a_master(tmp_pa
             await master.client.create(node.RuntimeClass(metadata={"name": "usual"}, handler="runc"))
             for name, policy in (("stays", "Always"), ("goes", "Always"), ("once", "Never")):
                 wanted = pod(name, ["sh", "-c", f'echo {name} $WORD >> "{marks}"; exec sleep 1000'], policy)
-                wanted.spec.runtimeClassName = "usual" if name == "stays" else ""
+                if name == "stays":
+                    wanted.spec.runtimeClassName = "usual"
                 word = wanted.spec.containers[0].env.add(name="WORD").valueFrom.secretKeyRef
                 word.localObjectReference.name, word.key = "key", "word"
                 await master.client.create(wanted)
