@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.base.errors import Forbidden
 from orchestra.objects.kinds import POD
 from tests.conformance.place import SLEEP, Place, condition, container, is_over, is_running, pod
 from tests.conformance.resources import has, patch_of, resources
@@ -29,11 +30,10 @@ async def test_resize_that_has_no_room_waits(place: Place) -> None:
 
         return holds
 
-    await place.patch(POD, "p", patch_of({"c": resources("5")}), "resize")
-    infeasible = await place.until(POD, "p", refused("Infeasible"))
-    assert has(infeasible, "c", resources("20m"))
+    with pytest.raises(Forbidden, match="enough allocatable resources"):
+        await place.patch(POD, "p", patch_of({"c": resources("5")}), "resize")
     await place.patch(POD, "p", patch_of({"c": resources("3")}), "resize")
-    await place.until(POD, "p", refused("Deferred"))
+    assert has(await place.until(POD, "p", refused("Deferred")), "c", resources("20m"))
     await place.delete(POD, "other")
     resized = await place.until(POD, "p", lambda p: has(p, "c", resources("3")))
     assert condition(resized, "PodResizePending") is None

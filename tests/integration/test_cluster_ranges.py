@@ -37,7 +37,7 @@ async def test_the_ranges_are_kept_until_the_owner_changes_them(tmp_path):
     async with secure_master(tmp_path, *flags) as master:
         await until_api_endpoints(master.owner, [master.address])
         code, _, err = await master.run("create service clusterip far --tcp 80 --clusterip 10.111.0.9")
-        assert (code, "outside of the service range 198.19.0.0/24" in err) == (0, True)
+        assert (code, "use an address of 198.19.0.0/24" in err) == (1, True)
         await master.good("create service clusterip near --tcp 80 --clusterip 198.19.0.9")
     with pytest.raises(
         OrchestraError, match=r"--pod-cidr is 10.1.0.0/16, but this cluster has 198.18.0.0/16"

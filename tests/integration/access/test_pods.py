@@ -12,9 +12,10 @@ from orchestra.aio.rpc.contract import CallError
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.hosts.local.cluster import LocalCluster
+from orchestra.objects import intstr
 from orchestra.objects.kinds import SECRET
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, TOKEN_TYPE
-from orchestra.pb import core, discovery
+from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
 from tests.integration.access.secure_master import Callers
 from tests.integration.clusters import PATIENT, patient_client
@@ -109,14 +110,20 @@ async def test_a_connection_that_the_agent_opens_for_somebody_is_nobody(site):
     host, _, port = site.address.rpartition(":")
     service = samples.service("to-master", "NodePort")
     service.spec.selector.clear()
+    service.spec.selector["to"] = "master"
+    service.spec.ports[0].targetPort.CopyFrom(intstr.of(int(port)))
     node_port = (await site.owner.create(service)).spec.ports[0].nodePort
-    endpoints = discovery.EndpointSlice(
-        metadata=samples.metadata("to-master", {"kubernetes.io/service-name": "to-master"}),
-        addressType="IPv4",
+    # Only controllers may write a loopback address into a slice, so a pod that never runs claims this one.
+    decoy = samples.pod("decoy")
+    decoy.metadata.labels["to"] = "master"
+    decoy.spec.schedulingGates.add(name="never")
+    await site.owner.create(decoy)
+    status = {"phase": "Running", "podIP": host, "conditions": [{"type": "Ready", "status": "True"}]}
+    await site.owner.patch("pod", "default", "decoy", {"status": status}, "merge", subresource="status")
+    await until(
+        lambda: site.good("get endpointslices -l kubernetes.io/service-name=to-master"),
+        lambda shown: host in shown,
     )
-    endpoints.endpoints.add(addresses=[host], conditions={"ready": True})
-    endpoints.ports.add(name="http", port=int(port))
-    await site.owner.create(endpoints)
     async with patient_client(f"{site.cluster.address('n1')}:{node_port}") as client:
         with pytest.raises(Unauthorized):
             await client.whoami()
