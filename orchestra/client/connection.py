@@ -5,7 +5,6 @@ call has an `Attempts`, which decides whether and when it is retried.
 """
 
 import asyncio
-import contextlib
 import time
 from collections.abc import Callable
 from functools import partial
@@ -99,8 +98,8 @@ class Endpoint:
         self.metrics: MetricsAsyncStub = stub(
             self.channel, metrics.DESCRIPTOR.services_by_name["Metrics"], self.metadata
         )
-        # Whether the master is known to be new enough for this client.
-        self.is_new_enough = False
+        # True until the master has told its release, or has refused to.
+        self.needs_release_check = True
         self._calls_in_flight = 0
         # The callback of `retire`, until it has been called.
         self._on_idle: Callable[[Endpoint], None] | None = None
@@ -128,8 +127,7 @@ class Endpoint:
 
         Only a master that has not announced its release while connecting is asked for it.
         """
-        # The call that follows meets the same failure, and its caller knows whether to retry.
-        with contextlib.suppress(CallError, TimeoutError):
+        try:
             async with asyncio.timeout(seconds):
                 release = await self.channel.announced_release()
                 if release is None or release < OLDEST_PEER:
@@ -137,7 +135,14 @@ class Endpoint:
                     if is_too_old(version):
                         refusal = too_old_message(f"the master at {self.address}", version)
                         raise OrchestraError(f"{refusal}. Until then, use the client of the master's release")
-            self.is_new_enough = True
+        except TimeoutError:
+            return
+        except CallError as error:
+            # The call that follows meets most failures too, and its caller knows whether to retry. But a role
+            # may forbid only this call, and each further attempt would add a denial to the audit log.
+            if error.code is not Code.PERMISSION_DENIED:
+                return
+        self.needs_release_check = False
 
     def probe_liveness(self, silent: "Callable[[Endpoint], None]") -> None:
         """Sends a cheap call to the master. If the master does not answer in time, calls `silent(self)`."""
@@ -252,7 +257,7 @@ class Connection:
             OrchestraError if the master is too old.
         """
         endpoint = await self._chosen_endpoint(attempts)
-        while not endpoint.is_new_enough:
+        while endpoint.needs_release_check:
             await endpoint.refuse_if_too_old(attempts.seconds_left())
             if endpoint is self._endpoint:
                 break

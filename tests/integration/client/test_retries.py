@@ -2,13 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from typing import Any
 
 import pytest
 
+from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
 from orchestra.aio.rpc.server import RpcServer
-from orchestra.base.errors import ApiError, Conflict, Expired, Unavailable, UsageError
+from orchestra.base.errors import ApiError, Conflict, Expired, Forbidden, Unavailable, UsageError
 from orchestra.client import Client
 from orchestra.objects.kinds import wrap
 from orchestra.pb import api_v1_pb2 as api
@@ -92,6 +93,34 @@ async def test_a_master_that_announces_its_release_is_not_asked_for_it() -> None
     async with client_of(scripted) as client:
         await client.create(pod("web"))
     assert [type(each) for each in scripted.requests] == [api.CreateRequest]
+
+
+async def test_a_user_who_may_not_ask_for_the_release_asks_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    # Like a master of 0.7.0, this engine announces no release.
+    monkeypatch.setenv(ENGINE_VARIABLE, GRPCIO)
+    scripted = Scripted(Forbidden("not /version"), wrap(pod("web")), wrap(pod("web")))
+    async with client_of(scripted) as client:
+        await client.create(pod("web"))
+        await client.get("pods", "default", "web")
+    assert [type(each) for each in scripted.requests] == [
+        api.VersionRequest,
+        api.CreateRequest,
+        api.GetRequest,
+    ]
+
+
+async def test_closing_a_client_that_is_connecting_cancels_no_caller() -> None:
+    accepted = asyncio.Queue[asyncio.StreamWriter]()
+    async with await asyncio.start_server(
+        lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", 0
+    ) as silent:
+        client = Client(f"127.0.0.1:{silent.sockets[0].getsockname()[1]}")
+        call = asyncio.create_task(client.get("pods", "default", "web"))
+        with closing(await accepted.get()):
+            await client.close()
+            await asyncio.wait((call,))
+    assert not call.cancelled()
+    assert isinstance(call.exception(), UsageError)
 
 
 async def test_a_read_is_retried() -> None:

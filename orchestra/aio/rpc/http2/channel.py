@@ -259,7 +259,14 @@ class Http2Channel:
             raise ConnectionRefusedError(f"cannot connect to {self.target}: {error.details}") from None
 
     async def announced_release(self) -> tuple[int, int] | None:
-        return (await self.get_connection()).http2.control.peer_release
+        try:
+            return (await self.get_connection()).http2.control.peer_release
+        except asyncio.CancelledError:
+            # `close` cancels the attempt to connect, which must not look as if the caller were cancelled.
+            caller = asyncio.current_task()
+            if caller is not None and caller.cancelling():
+                raise
+            raise CallError(Code.CANCELLED, "the channel was closed", sent=False) from None
 
     async def wait_until_unresponsive(self) -> None:
         """Returns once the server does not respond to pings, or the connection is lost."""
