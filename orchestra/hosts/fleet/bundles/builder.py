@@ -76,9 +76,8 @@ class BundleBuilder:
             f"{facts.libc} {format_version(facts.libc_version)}"
         )
         locked_failure = None
-        if has_binary_builds(facts.user_arch, facts.libc, facts.libc_version):
-            python_list = (await self._get_source()).text_of(PYTHON_FILE)
-            packages = tuple(packages_for(python_list, facts.user_arch))
+        packages = tuple(packages_for((await self._get_source()).text_of(PYTHON_FILE), facts.user_arch))
+        if packages and has_binary_builds(facts.user_arch, facts.libc, facts.libc_version):
             try:
                 return await self._build_once(host(python_version(packages)), packages)
             except OrchestraError as error:
