@@ -8,6 +8,7 @@ import os
 import shutil
 import sys
 from pathlib import Path
+from platform import libc_ver
 
 from setuptools import setup
 from setuptools.command.build_py import build_py
@@ -110,7 +111,23 @@ def dependencies() -> list[str]:
         "segno>=1.6,<2",
         "tzdata>=2025.2",
         "backports.zstd>=1,<2; python_version < '3.14'",
+        *re2_requirements(),
     ]
+
+
+def re2_requirements() -> list[str]:
+    """RE2, where it has wheels. Without it, regular expressions are slower and lack Unicode scripts.
+
+    The wheels need glibc 2.27 and 64-bit programs. No marker says that: `platform_machine` is the kernel's.
+    So a package that is built on another Linux lacks the requirement.
+    """
+    libc, release = libc_ver()
+    if sys.platform == "linux" and (
+        sys.maxsize < 2**32 or libc != "glibc" or [int(part) for part in release.split(".")[:2]] < [2, 27]
+    ):
+        return []
+    marker = "sys_platform == 'linux' and (platform_machine == 'x86_64' or platform_machine == 'aarch64')"
+    return [f"google-re2>=1.1.20250722,<2; {marker}"]
 
 
 setup(cmdclass={"build_py": BuildWithMessages, "sdist": SdistWithLibraries}, install_requires=dependencies())

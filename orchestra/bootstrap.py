@@ -6,6 +6,7 @@ removed afterwards.
 """
 
 import contextlib
+import email
 import importlib.util
 import os
 import platform
@@ -14,6 +15,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import zipfile
 from pathlib import Path
 
 from orchestra.locked import (
@@ -113,6 +115,20 @@ def _download_python(source: Path, folder: str) -> str:
     return f"{prefix}/bin/python3"
 
 
+def _install(python: str, source: Path, options: list[str]) -> None:
+    """Installs a wheel or a checkout with its libraries."""
+    pip = [python, *_PIP_INSTALL, *options]
+    if source.is_dir() or _has_binary_builds():
+        _run([*pip, str(source)])
+        return
+    # The wheel may have been built on another kind of machine, and then requires what this one cannot have.
+    with zipfile.ZipFile(source) as wheel:
+        (name,) = (each for each in wheel.namelist() if each.endswith(".dist-info/METADATA"))
+        requirements = email.message_from_bytes(wheel.read(name)).get_all("Requires-Dist", [])
+    _run([*pip, *(each for each in requirements if not each.startswith(RE2))])
+    _run([*pip, "--no-deps", str(source)])
+
+
 def prepare(source: Path, folder: str, command: str) -> str:
     """Installs Orchestra in the temporary folder, with the locked versions if it can. Returns its Python."""
     is_new_enough = sys.version_info >= _OLDEST_PYTHON
@@ -133,17 +149,16 @@ def prepare(source: Path, folder: str, command: str) -> str:
         )
     constraints = Path(folder, "constraints.txt")
     constraints.write_text(read_own(LIBRARIES_FILE))
-    locked = ["--only-binary=:all:", f"--constraint={constraints}", *([RE2] if _has_binary_builds() else [])]
     print("installing Orchestra's libraries with pip", flush=True)
     for environment, base in pythons.items():
         # pip's output does not matter yet: the last attempt, below, shows a lasting problem.
         with contextlib.suppress(_StepFailed):
             python = _new_environment(base, environment)
-            _run([python, *_PIP_INSTALL, *locked, str(source)])
+            _install(python, source, ["--only-binary=:all:", f"--constraint={constraints}"])
             return python
     # Some library lacks a wheel in its locked version. `orchestra install` reports what it gets instead.
     python = _new_environment(base, environment)
-    _run([python, *_PIP_INSTALL, str(source)])
+    _install(python, source, [])
     return python
 
 

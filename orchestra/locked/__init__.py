@@ -16,7 +16,7 @@ from typing import Final
 PYTHON_FILE: Final = "orchestra/locked/python.txt"
 RESTIC_FILE: Final = "orchestra/locked/restic.txt"
 LIBRARIES_FILE: Final = "orchestra/locked/libraries.txt"
-# The library of the extra `re2`. A node gets it if `has_binary_builds`.
+# A node gets this library only if `has_binary_builds`, whatever the package requires.
 RE2: Final = "google-re2"
 # Where distributions keep their CA certificates. The locked Python uses the last of these that exists.
 AUTHORITY_FILES: Final = (

@@ -15,7 +15,7 @@ from orchestra.base.restic.locating import VERSION as RESTIC_VERSION
 from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
 from orchestra.hosts.fleet.bundles.source import running_source
-from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE, RE2, RESTIC_FILE
+from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE, RESTIC_FILE
 from orchestra.locked.conda import CHANNEL_VARIABLE, DEFAULT_CHANNEL
 
 _ROOT = Path(__file__).parents[2]
@@ -71,7 +71,7 @@ async def _add_library_pins(platform: HostPlatform, pins: Path) -> None:
     report = pins.with_name("report.json")
     options = ["--dry-run", "--ignore-installed", f"--target={pins.with_name('unused')}"]
     options += [*platform.pip_options(), f"--constraint={pins}", f"--report={report}"]
-    requirements = (*running_source().requirements, RE2)
+    requirements = running_source().requirements
     if failure := await run_pip(
         "install", *options, *requirements, needed_by="the lock", markers=platform.markers()
     ):

@@ -88,9 +88,9 @@ async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
 async def test_a_host_without_a_wheel_of_re2_gets_the_other_libraries(needing, index, arch, libc, version):
     index("there")
     index("google-re2")
-    bundle = await needing("there", locks={LIBRARIES_FILE: "there==1.0\ngoogle-re2==1.0"}).for_host(
-        replace(PI, user_arch=arch, libc=libc, libc_version=version)
-    )
+    bundle = await needing(
+        "there", "google-re2", "cel-expr-python", locks={LIBRARIES_FILE: "there==1.0\ngoogle-re2==1.0"}
+    ).for_host(replace(PI, user_arch=arch, libc=libc, libc_version=version))
     assert list(content(bundle.libraries)) == ["there.txt"]
 
 
@@ -180,21 +180,17 @@ async def test_libraries_have_the_locked_versions_or_a_note_says_so(
     assert any(f"untested versions of {library}" in each for each in said) == is_noted
 
 
-async def test_a_failed_download_does_not_cost_a_host_its_downloaded_python(needing):
+async def test_a_failed_download_does_not_cost_a_host_its_downloaded_python(needing, tmp_path):
+    locks = {PYTHON_FILE: write_channel(tmp_path / "conda")}
+    shutil.rmtree(tmp_path / "conda")
     release_python = f"{PARTS}/python-1/bin/python3.13"
     facts = replace(PI, release_python=release_python, release_python_version=(3, 13, 1))
-    assert (await needing().for_host(facts)).python == release_python
+    assert (await needing(locks=locks).for_host(facts)).python == release_python
 
 
-async def test_a_host_gets_re2_although_the_release_does_not_require_it(needing, index, tmp_path):
-    index("google-re2")
-    locks = {LIBRARIES_FILE: "google-re2==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
+@pytest.mark.parametrize("library", ["google-re2", "cel-expr-python"])
+async def test_a_host_gets_a_native_library_that_the_build_has_left_out(needing, index, tmp_path, library):
+    index(library)
+    locks = {LIBRARIES_FILE: f"{library}==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
     bundle = await needing(locks=locks).for_host(PI)
-    assert (list(content(bundle.libraries)), bundle.is_locked) == (["google-re2.txt"], True)
-
-
-async def test_re2_is_left_out_with_a_note_if_nothing_else_needs_a_download(needing, said, tmp_path):
-    locks = {LIBRARIES_FILE: "google-re2==1.0", PYTHON_FILE: write_channel(tmp_path / "conda")}
-    bundle = await needing(locks=locks).for_host(PI)
-    assert not content(bundle.libraries)
-    assert any("slower without google-re2" in each for each in said)
+    assert (list(content(bundle.libraries)), bundle.is_locked) == ([f"{library}.txt"], True)

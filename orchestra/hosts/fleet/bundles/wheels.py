@@ -38,6 +38,8 @@ from orchestra.locked import LIBRARIES_FILE, RE2, has_binary_builds, rows
 from orchestra.objects.findings.finding import abbreviate_names
 
 _PIWHEELS: Final = "https://www.piwheels.org/simple"
+# The requirements, by name, that have wheels only if `has_binary_builds`. The second is 0.7.0's.
+_NATIVE_LIBRARIES: Final = {RE2: RE2, "cel-expr-python": "cel-expr-python; python_version < '3.15'"}
 # Files that are not packed: those outside site-packages (scripts), bytecode, files for compilers and type
 # checkers, and the files in which pip notes how a library was installed.
 _EXCLUDED: Final = re.compile(
@@ -57,10 +59,7 @@ async def pack_libraries(
     Raises: OrchestraError, OSError.
     """
     pins = {row[0] for row in rows(source.text_of(LIBRARIES_FILE))}
-    is_re2_locked = any(pin.startswith(f"{RE2}==") for pin in pins)
-    if is_re2_locked and has_binary_builds(platform.arch, platform.libc, platform.libc_version):
-        source = replace(source, requirements=(*source.requirements, RE2))
-    found = await _find_libraries(source, pins, platform, workspace)
+    found = await _find_libraries(_with_native_libraries(source, pins, platform), pins, platform, workspace)
     content = sorted((each.name, each.version, sorted(map(str, _tags_of(each)))) for each in found)
     name = f"libraries-{short_hash((content, platform.python))}"
     archive = workspace.cache_path("libraries", (name, platform.runs_local_bytecode))
@@ -69,6 +68,17 @@ async def pack_libraries(
         await asyncio.to_thread(pack, scratch_file, _files(found), platform.runs_local_bytecode)
         workspace.add_to_cache(scratch_file, archive, CACHED_ARCHIVES_MAX)
     return BundlePart(name, archive), not _unlocked(found, pins)
+
+
+def _with_native_libraries(
+    source: ReleaseSource, pins: Collection[str], platform: HostPlatform
+) -> ReleaseSource:
+    """Requires _NATIVE_LIBRARIES as the host allows. A release has them as the machine that built it did."""
+    requirements = [each for each in source.requirements if Requirement(each).name not in _NATIVE_LIBRARIES]
+    if has_binary_builds(platform.arch, platform.libc, platform.libc_version):
+        locked = {pin.partition("==")[0] for pin in pins}
+        requirements += [each for name, each in _NATIVE_LIBRARIES.items() if name in locked]
+    return replace(source, requirements=tuple(requirements))
 
 
 async def _find_libraries(
@@ -80,15 +90,11 @@ async def _find_libraries(
         return installed
     if not pins:
         return await _downloaded(source, platform, (), workspace)
-    # A plain `pip install` leaves out RE2, and such an Orchestra can still install itself without an index.
-    are_installed_enough = set(missing) <= {RE2}
     try:
-        return await _downloaded(source, platform, sorted(pins), workspace, is_optional=are_installed_enough)
+        return await _downloaded(source, platform, sorted(pins), workspace, is_optional=not missing)
     except OrchestraError as error:
         why = "no package index answers" if isinstance(error, _UnreachableIndex) else "pip finds no others"
-    found = installed if are_installed_enough else await _downloaded(source, platform, (), workspace)
-    if missing and are_installed_enough:
-        workspace.report(f"note: regular expressions will be slower without {RE2}, because {why}")
+    found = await _downloaded(source, platform, (), workspace) if missing else installed
     if unlocked := _unlocked(found, pins):
         workspace.report(f"note: using untested versions of {abbreviate_names(unlocked)}, because {why}")
     return found
