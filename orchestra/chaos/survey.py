@@ -62,12 +62,9 @@ async def _read_workloads(client: Client, namespace: str) -> list[Workload]:
     return [workload for each in lists for workload in each.items]
 
 
-async def find_weaknesses(client: Client, namespace: str = "") -> list[Weakness]:
-    """Returns why applications would not survive the loss of a node. "" means all namespaces.
-
-    Raises: ApiError.
-    """
-    return weaknesses_of(await read_inventory(client, namespace))
+async def find_weaknesses(client: Client) -> list[Weakness]:
+    """Returns why applications would not survive the loss of a node. Raises: ApiError."""
+    return weaknesses_of(await read_inventory(client, ""))
 
 
 async def read_masters(client: Client) -> Sequence[ClusterMember]:

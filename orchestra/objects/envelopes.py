@@ -9,7 +9,7 @@ Source: https://protobuf.dev/programming-guides/encoding
 from typing import Final
 
 from orchestra.base.varint import varint
-from orchestra.objects.kinds import KINDS, ApiObject, Kind, kind_of
+from orchestra.objects.kinds import KINDS, Kind
 
 # Protobuf's wire type for embedded messages.
 _LENGTH_DELIMITED: Final = 2
@@ -27,8 +27,3 @@ def tag_of(kind: Kind) -> bytes:
 def envelope(kind: Kind, encoded: bytes) -> bytes:
     """Returns the wire format of an api.Object that holds an encoded object."""
     return tag_of(kind) + varint(len(encoded)) + encoded
-
-
-def envelope_of(obj: ApiObject) -> bytes:
-    """Returns the wire format of an api.Object that holds the object."""
-    return envelope(kind_of(obj), obj.SerializeToString())

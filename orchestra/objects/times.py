@@ -86,12 +86,6 @@ def parse_time(text: str) -> meta.Time:
     return meta.Time(seconds=parse_rfc3339(text)[0])
 
 
-def parse_micro_time(text: str) -> meta.MicroTime:
-    """Parses a MicroTime. Raises: ValueError with a message for the user."""
-    seconds, nanos = parse_rfc3339(text)
-    return meta.MicroTime(seconds=seconds, nanos=nanos // 1000 * 1000)
-
-
 def format_time(time: meta.Time | meta.MicroTime) -> str:
     """Formats a Time or a MicroTime according to RFC 3339."""
     if isinstance(time, meta.MicroTime):

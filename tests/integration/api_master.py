@@ -22,8 +22,8 @@ from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.waiting import DEADLINE_SECONDS
 
 # Both ends of a session may be in the test's own process, which a busy machine stalls for seconds.

@@ -19,7 +19,7 @@ from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.main import run_agent
 from orchestra_agent.runtime.launcher import clear_leftovers
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.simulation.agents import run_simulated
+from orchestra_agent.simulation.agents import SimulatedAgent, address_of, run_agents
 from tests.integration.api_master import Master, serving
 from tests.integration.machine import comm
 from tests.waiting import DEADLINE_SECONDS, until, until_heard, until_read
@@ -367,7 +367,8 @@ async def test_pods_go_on_and_are_restarted_while_no_master_answers(tmp_path: Pa
 
 async def test_model_agents_run_and_finish_pods(master: Master) -> None:
     ready = asyncio.Event()
-    task = asyncio.create_task(run_simulated(master.address, 5, prefix="n", ready=ready))
+    agents = [SimulatedAgent(f"n{i}", address_of(i), master.address) for i in range(5)]
+    task = asyncio.create_task(run_agents(agents, master.address, ready=ready))
     async with asyncio.timeout(DEADLINE_SECONDS):
         await ready.wait()
     wanted = pod("model", ["anything"])

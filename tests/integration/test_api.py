@@ -16,7 +16,6 @@ import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import BadRequest, DeadlineExceeded, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.client import Client, WatchEvent
@@ -26,9 +25,10 @@ from orchestra.objects.times import ns_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import api_v1_pb2_grpc as api_grpc
 from orchestra.pb import core, meta
-from orchestra.store.kv.memory import MemoryStore
 from tests.integration.api_master import Master, serving
 from tests.integration.clusters import patient_client
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.waiting import DEADLINE_SECONDS, until
 
 

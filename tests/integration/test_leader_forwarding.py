@@ -28,11 +28,11 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.election import Leader
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.simulation.agents import SimulatedAgent
 from tests.integration.clusters import patient_client
+from tests.memory_store import MemoryStore
 from tests.waiting import DEADLINE_SECONDS, until
 
 

@@ -13,7 +13,6 @@ from orchestra.security.access.backup_keys import restored_keys
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.contract import Store
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
@@ -24,6 +23,7 @@ from orchestra.store.persistence.snapshots import read_chunks
 from orchestra.store.replication.backups.offline import save_offline
 from orchestra.store.replication.storage.datadir import read_machine
 from tests.integration.api_master import serving
+from tests.memory_store import MemoryStore
 from tests.released.stored import KEYS, kinds, lost, objects, printed, released_objects
 from tests.unit.migrations.old_stores import (
     add_old_forms,

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.cli.command import global_help
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 from tests.unit.cli.every_command import every_command
 

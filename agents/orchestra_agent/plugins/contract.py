@@ -2,20 +2,16 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Protocol
 
 from orchestra.base.errors import OrchestraError
-
-CSI_PLUGIN: Final = "CSIPlugin"
-DRA_PLUGIN: Final = "DRAPlugin"
-DEVICE_PLUGIN: Final = "DevicePlugin"
 
 
 @dataclass(frozen=True, slots=True)
 class Plugin:
     """One running instance of a plugin. During a rolling update, two instances may have the same name."""
 
-    # Such as CSI_PLUGIN.
+    # "CSIPlugin", "DRAPlugin" or "DevicePlugin".
     type: str
     # Such as "nfs.csi.k8s.io". It comes from the plugin, and is not validated.
     name: str

@@ -311,14 +311,6 @@ class SimulatedAgent:
             yield reading
 
 
-async def run_simulated(
-    master: str, count: int, prefix: str = "sim-", *, ready: asyncio.Event | None = None
-) -> None:
-    """Creates and runs `count` agents until cancelled. It sets `ready` once all have their snapshots."""
-    agents = [SimulatedAgent(f"{prefix}{i}", address_of(i), master) for i in range(count)]
-    await run_agents(agents, master.partition(",")[0], ready=ready)
-
-
 async def run_agents(
     agents: Sequence[SimulatedAgent], master: str, *, ready: asyncio.Event | None = None
 ) -> None:

@@ -21,11 +21,11 @@ def lacks_cluster(session: Session) -> bool:
     return IS_LINUX and not settings.is_server_configured and not accepts_connections(settings.server)
 
 
-async def ensure_cluster(session: Session, *, agents: int = 1, out: TextIO | None = None) -> bool:
+async def ensure_cluster(session: Session, *, out: TextIO | None = None) -> bool:
     """Starts the default local cluster in the background, if no cluster is configured and none runs here.
 
     It prints the progress to `out`, and returns once the nodes are ready. Then `session.client` reaches the
-    cluster. `agents` is the number of nodes of a new cluster; one that has run before keeps its number.
+    cluster. A new cluster has one node, and one that has run before keeps its number of nodes.
 
     Returns whether it has started the cluster. Raises: OrchestraError.
     """
@@ -43,7 +43,7 @@ async def ensure_cluster(session: Session, *, agents: int = 1, out: TextIO | Non
 
     progress = ProgressPrinter(time.monotonic(), out or session.out)
     record, is_new = await start_detached(
-        default_data_dir(), {}, progress, defaults={"agents": str(agents)}, verbosity=session.options.v
+        default_data_dir(), {}, progress, defaults={"agents": "1"}, verbosity=session.options.v
     )
     progress.clear()
     if is_new:

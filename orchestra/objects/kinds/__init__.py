@@ -508,10 +508,6 @@ def unwrap(envelope: "api.Object") -> Any:
     return getattr(envelope, which) if which else None
 
 
-def metadata_of(obj: ApiObject) -> "meta.ObjectMeta":
-    return obj.metadata
-
-
 def name_of(obj: ApiObject) -> str:
     """Returns `namespace/name` to show to people, or only the name of a cluster-scoped object."""
     found = obj.metadata

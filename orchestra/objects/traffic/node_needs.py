@@ -6,13 +6,11 @@ Policies with the same podSelector share one `_SelectedPods`, and these are inde
 of a pod's change depends on the policies that select that pod, not on how many policies exist.
 """
 
-from collections import deque
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from itertools import chain
 
 from orchestra.objects.selectors import Selector, selector_from
-from orchestra.objects.traffic.compiling import CompiledPolicy, compile_policy
+from orchestra.objects.traffic.compiling import CompiledPolicy
 from orchestra.objects.traffic.groups import GroupTracker, PolicyUpdate, Send, Steps
 from orchestra.objects.traffic.indexes import SelectorIndex
 from orchestra.objects.traffic.peers import (
@@ -22,7 +20,7 @@ from orchestra.objects.traffic.peers import (
     pod_endpoint,
     proxy_and_dns_endpoints,
 )
-from orchestra.pb import core, networking
+from orchestra.pb import core
 from orchestra.pb import policies_v1_pb2 as wire
 
 # A namespace and a name.
@@ -212,26 +210,3 @@ class NodePolicyTracker:
         self._send(
             nodes, PolicyUpdate(policy.update.key, wire.Piece(policy=named).SerializeToString(), removed=True)
         )
-
-
-def entries_for(
-    node: str,
-    policies: Iterable[networking.NetworkPolicy],
-    pods: Iterable[core.Pod],
-    namespaces: Iterable[core.Namespace],
-    nodes: Iterable[core.Node] = (),
-) -> list[wire.Piece]:
-    """Returns all updates that a node needs in a cluster with these objects. Only tests use it."""
-    tracker = NodePolicyTracker(send=lambda _nodes, _update: None)
-    changes = chain(
-        (tracker.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),
-        (tracker.set_node(each.metadata.name, each) for each in nodes),
-        (tracker.set_pod((each.metadata.namespace, each.metadata.name), each) for each in pods),
-        (
-            tracker.set_policy((each.metadata.namespace, each.metadata.name), compile_policy(each))
-            for each in policies
-        ),
-    )
-    # Exhaust all generators.
-    deque(chain.from_iterable(changes), maxlen=0)
-    return [wire.Piece.FromString(update.encoded_entry) for update in tracker.updates_for(node)]

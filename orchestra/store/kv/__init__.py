@@ -3,7 +3,6 @@
     contract               the `Store` protocol, which all higher layers use; start here
     local                  a Store on a master's own replica, kept in sync by Raft
     watch_hub, lessor      the watches of a Store, and the expiry of its etcd-style leases (TTLs of keys)
-    memory                 a Store without Raft or disk, for tests
     etcd/                  a Store on an external etcd cluster
     etcd_access            the TLS and login settings for that etcd cluster
     election               the interface for electing the master that runs the controllers

@@ -31,14 +31,10 @@ class KeyspaceHash:
     compact_revision: int
 
 
-def hash_kv(machine: KvStateMachine, revision: int = 0) -> KeyspaceHash:
-    """Hashes the keys at the compact revision and every later change up to `revision` (0: the newest)."""
-    return prepare_hash(machine, revision)()
-
-
 def prepare_hash(machine: KvStateMachine, revision: int = 0) -> Callable[[], KeyspaceHash]:
-    """Captures the current state, and returns a function that computes the result of `hash_kv` for it.
+    """Captures the current state, and returns a function that computes its hash.
 
+    The hash covers the keys at the compact revision and every later change up to `revision` (0: the newest).
     The returned function may be called once, in any thread, while the state machine goes on applying
     commands. It takes about 1 µs for each key.
 

@@ -16,7 +16,6 @@ as the encoding proceeds.
 """
 
 from collections.abc import Iterable, Iterator
-from hashlib import blake2b
 from itertools import chain
 
 from orchestra.pb import store_v1_pb2 as pb
@@ -165,11 +164,3 @@ def restore(chunks: Iterable[bytes], known: KeyIndex[KeyValue] | None = None) ->
     # A snapshot records only each key's lease, so each lease's set of keys is rebuilt from that.
     machine.attach_leases()
     return machine
-
-
-def state_hash(machine: KvStateMachine) -> str:
-    """Returns a digest of the whole state, which is equal for state machines in the same state."""
-    digest = blake2b(digest_size=16)
-    for chunk in snapshot(machine):
-        digest.update(chunk)
-    return digest.hexdigest()

@@ -297,10 +297,6 @@ class RaftCore:
         """
         snapshots.offer(self._state, node, metadata, chunks)
 
-    def snapshot_failed(self, node: int) -> None:
-        """Reports that no snapshot is available for `node`. It is requested again after a delay."""
-        snapshots.postpone(self._state, node)
-
     def set_stalled(self, stalled: bool) -> None:
         """Sets whether the disk is full or hangs.
 

@@ -124,13 +124,6 @@ def offer(state: RaftState, node: int, metadata: SnapshotMetadata, chunks: Itera
     progress.outgoing_snapshot = OutgoingSnapshot(metadata, chunks, state.snapshot_stream_count)
 
 
-def postpone(state: RaftState, node: int) -> None:
-    """Postpones a follower's snapshot because none is available."""
-    progress = state.followers.get(node)
-    if progress is not None and progress.state is ProgressState.SNAPSHOT:
-        _abort_sending(state, progress)
-
-
 def _abort_sending(state: RaftState, progress: Progress) -> None:
     """Ends the transfer, and delays the next by an election timeout, doubled for each earlier refusal."""
     progress.become_probe()

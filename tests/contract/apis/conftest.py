@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.base.clock import ManualClock
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.rest_api import json_api, protobuf_api
 from tests.contract.apis.store_api import store_api
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 APIS = {"store": store_api, "grpc": grpc_api, "json": json_api, "protobuf": protobuf_api}
 

@@ -11,7 +11,6 @@ from orchestra.base.errors import (
 )
 from orchestra.objects.kinds import DEPLOYMENT, Kind
 from orchestra.pb import core, meta
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.verbs.patching import LAST_APPLIED
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
@@ -20,6 +19,7 @@ from tests.contract.apis.steps import (
     change_metadata,
     own_labels,
 )
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import deployment, sample
 
 # Over REST, kubectl itself computes the patch.

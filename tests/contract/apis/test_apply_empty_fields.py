@@ -4,12 +4,12 @@ from typing import Any
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.objects.codec import to_manifest
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.steps import own_labels
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import deployment
 
 

@@ -11,7 +11,6 @@ from orchestra.base.errors import (
     Expired,
 )
 from orchestra.objects.kinds import POD, Kind
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
@@ -20,6 +19,7 @@ from tests.contract.apis.steps import (
     names,
     place,
 )
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import namespace, pod, sample
 
 

@@ -6,18 +6,18 @@ from typing import Any
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import ApiError, Invalid, NotFound
 from orchestra.objects.codec import served_json, to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, kind_of
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.rest_api import json_api, protobuf_api
 from tests.contract.apis.steps import annotated
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.objects.test_verdicts import MISTAKES, stored, written
 from tests.unit.store.invalid_objects import store_unchecked
 

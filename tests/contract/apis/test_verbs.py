@@ -11,7 +11,6 @@ from orchestra.objects.codec import to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NAMESPACE, POD, Kind
 from orchestra.objects.strategies.strategy import strategy_of
-from orchestra.store.kv.memory import MemoryStore
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
     EVERY_KIND,
@@ -23,6 +22,7 @@ from tests.contract.apis.steps import (
     place,
     remove,
 )
+from tests.memory_store import MemoryStore
 from tests.signing_requests import answered
 from tests.unit.store.samples import deployment, pod, sample
 

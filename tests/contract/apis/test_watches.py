@@ -11,7 +11,6 @@ from orchestra.base.errors import (
 )
 from orchestra.client.types import WatchEvent
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, Kind
-from orchestra.store.kv.memory import MemoryStore
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,
@@ -21,6 +20,7 @@ from tests.contract.apis.steps import (
     place,
     remove,
 )
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import node, pod, sample
 
 

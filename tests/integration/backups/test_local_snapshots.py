@@ -2,12 +2,12 @@
 
 import shutil
 
-from orchestra.base.clock import ManualClock
 from orchestra.master import embedded_backend
 from orchestra.master.local_snapshots import LocalSnapshots
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import files_with, secure_master, typed
+from tests.manual_clock import ManualClock
 from tests.waiting import until
 
 

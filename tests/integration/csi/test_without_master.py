@@ -17,7 +17,7 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.node.kubelet_root import KubeletRoot
-from orchestra_agent.plugins.contract import CSI_PLUGIN, Plugin, PluginRefused
+from orchestra_agent.plugins.contract import Plugin, PluginRefused
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi import context, publishing
@@ -82,7 +82,7 @@ class Node:
 
     async def register(self, name: str, version: str) -> None:
         endpoint = self.folder / "kubelet/plugins" / _NAME / "csi.sock"
-        await self.manager.registry.register(Plugin(CSI_PLUGIN, name, endpoint, (version,), Path(name)))
+        await self.manager.registry.register(Plugin("CSIPlugin", name, endpoint, (version,), Path(name)))
 
     def receive(self, *, synced: bool = False, **update: Any) -> None:
         self.catalog.handle(

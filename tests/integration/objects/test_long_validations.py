@@ -4,8 +4,8 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Invalid
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, list_of, ruled
 
 

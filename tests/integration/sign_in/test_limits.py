@@ -8,7 +8,6 @@ import pytest
 
 from orchestra.aio.rpc.contract import CallError
 from orchestra.api.grpc.security import sign_in
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import TooManyRequests, Unauthorized, Unavailable
 from orchestra.cli.images.masters_images import masters_registry
 from orchestra.client import Credentials
@@ -20,6 +19,7 @@ from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.oidc import fetching, flows
 from orchestra.security.access.oidc.fetching import ProviderError
 from orchestra.security.auth.limits import CallerLimits
+from tests.manual_clock import ManualClock
 from tests.waiting import until
 
 HOUR = 3600

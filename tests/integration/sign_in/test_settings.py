@@ -8,7 +8,6 @@ import time
 import pytest
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.client import Credentials
 from orchestra.objects.browser_sign_in.dashboard import DASHBOARD_KEY, URL_ANNOTATION
@@ -19,6 +18,7 @@ from tests.integration.access.secure_master import files_with, secure_master, ty
 from tests.integration.clusters import PATIENT, cluster_of, patient_client
 from tests.integration.sign_in.identity_provider import CLIENT_ID, CLIENT_SECRET, new_key
 from tests.integration.sign_in.verdict_cases import HEADER, flags
+from tests.manual_clock import ManualClock
 from tests.waiting import until
 
 DISCOVERY = "/.well-known/openid-configuration"

@@ -22,7 +22,6 @@ from orchestra.master.settings import MasterSettings
 from orchestra.master.tree.election import LeaderRunner
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention
-from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.objects import ObjectStore
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Configuration
@@ -33,6 +32,7 @@ from tests.simulation.cluster.committed import Committed
 from tests.simulation.cluster.wire import Wire, WireForwarding
 from tests.simulation.group import world as group
 from tests.simulation.processes import Process, Timeline
+from tests.store_hashes import state_hash
 from tests.unit.store.samples import default_cidr
 from tests.virtual_loop import WALL_START_NS
 from tests.webhook_servers import Servers

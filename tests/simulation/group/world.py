@@ -11,7 +11,6 @@ from typing import Any
 
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention
-from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.raft.log import RaftLog
 from orchestra.store.raft.model import Configuration, RaftRole
 from orchestra.store.replication.settings import MemberSettings
@@ -25,6 +24,7 @@ from tests.simulation.group.record import Record, Violation, recording, watching
 from tests.simulation.group.watches import Watched
 from tests.simulation.processes import Process, Timeline
 from tests.simulation.trace import Trace
+from tests.store_hashes import state_hash
 
 CLUSTER_ID = "0123456789abcdef0123456789abcdef"
 SETTLE_SECONDS = 60.0

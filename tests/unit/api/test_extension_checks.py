@@ -3,12 +3,12 @@
 import pytest
 
 from orchestra.api.requests.extension_checks import ExtensionChecks
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import InternalError
 from orchestra.pb import apiregistration
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.extension_client import ExtensionResponse
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.simulation.cluster import builders
 from tests.unit.objects.custom import samples as custom
 from tests.webhook_servers import Servers, configuration, dead, deny, hang, hook, rule

@@ -16,9 +16,9 @@ from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
 from orchestra.store.kv.election import LEADER_KEY, Leader
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Txn
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import deployment
 from tests.waiting import until
 

@@ -8,10 +8,10 @@ import pytest
 from orchestra.base.errors import NewerFormat, OrchestraError, Unavailable
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.objects.exposure.policy import NEW_POLICY
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, format_of, put_format
 from orchestra.store.objects.guarded_store import WriteBarrier
+from tests.memory_store import MemoryStore
 from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, contents, objects_of, put
 from tests.unit.store import samples
 

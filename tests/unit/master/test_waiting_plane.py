@@ -13,8 +13,8 @@ from orchestra.master import control_plane
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.tree.control_plane import start_standby, start_term
 from orchestra.objects.kinds import POD, REPLICA_SET
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import replica_set
 from tests.unit.master.test_control_plane import Agents, Election
 from tests.unit.store.samples import pod

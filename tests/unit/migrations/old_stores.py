@@ -5,7 +5,6 @@ import json
 import random
 from collections.abc import AsyncIterator
 
-from orchestra.base.clock import ManualClock
 from orchestra.migrations.store.runner import migrate
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.generic.defaults import with_defaults
@@ -14,11 +13,12 @@ from orchestra.objects.network.ranges import ranges_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.pods.admission.default_tolerations import DEFAULT_UNREACHABLE
 from orchestra.pb import core
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import restore, snapshot
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import encode_for_storage
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.store import samples
 
 HEALTH_PORT = 31_000

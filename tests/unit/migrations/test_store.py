@@ -19,9 +19,9 @@ from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.pods.admission.default_tolerations import DEFAULT_UNREACHABLE, own_tolerations
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb.trust_v1_pb2 import Keyring
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
+from tests.memory_store import MemoryStore
 from tests.unit.migrations.old_stores import (
     HEALTH_PORT,
     DyingStore,

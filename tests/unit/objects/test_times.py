@@ -54,7 +54,8 @@ def test_format() -> None:
 @given(st.datetimes(timezones=st.just(UTC)))
 def test_there_and_back(when: datetime) -> None:
     text = when.strftime("%Y").rjust(4, "0") + when.strftime("-%m-%dT%H:%M:%S.%fZ")
-    time = times.parse_micro_time(text)
+    seconds, nanos = times.parse_rfc3339(text)
+    time = meta.MicroTime(seconds=seconds, nanos=nanos)
     assert times.format_time(time) == text
     assert times.micro_time_from_ns(times.ns_of(time)) == time
 

@@ -4,9 +4,9 @@ import random
 
 import pytest
 
-from orchestra.base.clock import ManualClock
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 
 @pytest.fixture

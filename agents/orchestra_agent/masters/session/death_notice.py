@@ -8,10 +8,10 @@ The notice is a call of the RPC `Attend`. The spawner keeps that call open, for 
 is back. If the whole machine dies meanwhile, the master notices the lost connection.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 
 from orchestra.aio.http2 import frames
-from orchestra.aio.http2.grpc.headers import fixed_request_block, per_call_request_block
+from orchestra.aio.http2.grpc.headers import fixed_request_block
 from orchestra.aio.http2.grpc.messages import framed
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra_agent.masters.session.master_session import MasterSession
@@ -20,13 +20,10 @@ from orchestra_agent.runtime.contract import Runtime
 _SERVICE = wire.DESCRIPTOR.services_by_name["Agents"].full_name
 
 
-def encode_call(
-    authority: str, method: str, message: bytes, metadata: Iterable[tuple[str, str]] = ()
-) -> bytes:
+def encode_call(authority: str, method: str, message: bytes) -> bytes:
     """Returns all bytes that a client sends for one unary gRPC call on a new connection."""
-    # The HPACK-encoded request headers: those that every call of the method has, then the call's metadata.
-    fixed_headers = fixed_request_block(method, authority, scheme=b"http", user_agent="orchestra")
-    block = fixed_headers + per_call_request_block(timeout_seconds=None, metadata=tuple(metadata))
+    # The HPACK-encoded request headers.
+    block = fixed_request_block(method, authority, scheme=b"http", user_agent="orchestra")
     prefixed_message = framed(message, compress=False)
     stream_id = 1
     return b"".join(

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator
 
 import grpc
 import grpc.aio
-import pytest
 
 from orchestra_agent.masters.session.death_notice import encode_call
 from orchestra_agent.runtime.spawner.server.death_notice import DeathNotice
@@ -14,13 +13,11 @@ from tests.waiting import DEADLINE_SECONDS
 HOST = "127.0.0.1"
 
 
-@pytest.mark.parametrize("token", ["short", "x" * 500])
-async def test_a_grpc_server_takes_what_the_spawner_sends(token: str) -> None:
-    heard: asyncio.Future[tuple[bytes, str]] = asyncio.get_running_loop().create_future()
+async def test_a_grpc_server_takes_what_the_spawner_sends() -> None:
+    heard: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
 
     async def vouch(request: bytes, context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
-        metadata = dict(context.invocation_metadata() or ())
-        heard.set_result((request, str(metadata["authorization"])))
+        heard.set_result(request)
         return b""
 
     server = grpc.aio.server()
@@ -32,12 +29,12 @@ async def test_a_grpc_server_takes_what_the_spawner_sends(token: str) -> None:
     notice = DeathNotice(
         "127.0.0.1",
         port,
-        encode_call(f"127.0.0.1:{port}", "/s.Agents/Vouch", message, [("authorization", token)]),
+        encode_call(f"127.0.0.1:{port}", "/s.Agents/Vouch", message),
     )
     notice.schedule()
     assert notice.due
     await asyncio.to_thread(notice._call)
-    assert await heard == (message, token)
+    assert await heard == message
     await server.stop(0)
 
 

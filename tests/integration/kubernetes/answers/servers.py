@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
-from orchestra.base.clock import ManualClock
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.security.access.calls import CALLER, Caller
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.integration.kubernetes.real_kubernetes import Programs
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 from tests.unit.api.rest.custom.widgets import versions, widgets
 from tests.unit.objects.custom.samples import manifest

@@ -15,7 +15,6 @@ from orchestra.objects.kinds import POD_CERTIFICATE_REQUEST
 from orchestra.objects.pod_certificates import outcome_of
 from orchestra.objects.validation.pod_certificates import KEY_TYPES
 from orchestra.pb import core
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.certificates.manager import CertificateManager
@@ -29,6 +28,7 @@ from orchestra_agent.volumes.sources.contents import (
 )
 from tests.conformance.place import message, pod, shell
 from tests.contract.apis.grpc_api import grpc_api
+from tests.memory_store import MemoryStore
 from tests.signing_requests import SIGNER, answered, certificate_volume, issued
 from tests.waiting import until
 

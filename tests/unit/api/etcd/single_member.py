@@ -3,9 +3,9 @@
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
-from orchestra.base.clock import ManualClock
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.replication.membership import MemberInfo, MemberNotFound, TooManyLearners
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 MEMBER_ID = 0xABCDEF0123456789
 CLUSTER_ID = 0x123456789ABCDEF0

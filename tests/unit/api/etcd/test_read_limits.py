@@ -4,8 +4,8 @@ import pytest
 
 from orchestra.api.etcd.errors import EtcdError
 from orchestra.api.etcd.read_limits import check_reads
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Put, Range, Txn
+from tests.memory_store import MemoryStore
 
 
 async def test_repeated_reads_are_refused():

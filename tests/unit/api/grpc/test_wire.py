@@ -8,14 +8,14 @@ from orchestra.api.grpc import wire
 from orchestra.base.clock import SystemClock
 from orchestra.base.varint import varint
 from orchestra.control.agents.delivery.outbox import encode_update
-from orchestra.objects.envelopes import envelope_of
-from orchestra.objects.kinds import KINDS, POD, wrap
+from orchestra.objects.envelopes import envelope
+from orchestra.objects.kinds import KINDS, POD, kind_of, wrap
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core, meta
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import with_expanded_fields
+from tests.memory_store import MemoryStore
 
 
 def pod(name: str, text: str = "") -> core.Pod:
@@ -29,7 +29,7 @@ def pod(name: str, text: str = "") -> core.Pod:
 def test_envelope_of_every_kind(kind: object) -> None:
     obj = kind.new()  # type: ignore[attr-defined]
     obj.metadata.name = "x"
-    assert api.Object.FromString(envelope_of(obj)) == wrap(obj)
+    assert api.Object.FromString(envelope(kind_of(obj), obj.SerializeToString())) == wrap(obj)
 
 
 @given(st.integers(0, 2**63 - 1))

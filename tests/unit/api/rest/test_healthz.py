@@ -1,7 +1,7 @@
 """/healthz, /livez, /readyz and /metrics/slis."""
 
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 
 HOOK = "poststarthook/crd-informer-synced"

@@ -6,8 +6,8 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.objects.kinds import CONFIG_MAP
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 from tests.unit.store import samples
 

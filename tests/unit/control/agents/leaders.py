@@ -14,10 +14,10 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from orchestra_agent.network.addressing.topology import Topology
+from tests.memory_store import MemoryStore
 
 
 class Agent:

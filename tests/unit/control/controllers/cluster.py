@@ -18,8 +18,8 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, Kind
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps, core, meta
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.waiting import until
 
 

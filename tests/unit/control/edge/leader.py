@@ -19,8 +19,8 @@ from orchestra.objects.network.route_revisions import unguard_rules
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.master.test_control_plane import Election
 from tests.waiting import until
 

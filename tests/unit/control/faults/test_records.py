@@ -3,12 +3,12 @@
 import pytest
 
 from orchestra.api.grpc.faults.holders import Holders, hash_of
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import Forbidden, PreconditionFailed
 from orchestra.control.faults import records
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import Fault, FaultSpec
-from orchestra.store.kv.memory import MemoryStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 
 def ordered(fault_id="a", now_ms=0):

@@ -9,7 +9,7 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.supervisor import Supervisor
-from orchestra.base.clock import Clock, ManualClock, SystemClock
+from orchestra.base.clock import Clock, SystemClock
 from orchestra.control.scheduling import binding
 from orchestra.control.scheduling.model import pod_shape
 from orchestra.control.scheduling.scheduler import Scheduler
@@ -18,8 +18,9 @@ from orchestra.pb import core, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.scrapes import Scrape
 from tests.unit.control.scheduling.making import HOST, apart, labelled, near, spread
 from tests.unit.objects.traffic import making

@@ -1,14 +1,17 @@
 """The orders for nodes: they say what the verdicts say, and a change costs little."""
 
 import random
-from collections import defaultdict
+from collections import defaultdict, deque
+from collections.abc import Iterable
+from itertools import chain
 
 import pytest
 
 from orchestra.objects.traffic.compiling import compile_policy
-from orchestra.objects.traffic.node_needs import NodePolicyTracker, entries_for
+from orchestra.objects.traffic.node_needs import NodePolicyTracker
 from orchestra.objects.traffic.peers import Role
 from orchestra.objects.traffic.verdicts import PolicyEvaluator, Reason
+from orchestra.pb import core, networking
 from orchestra.pb import policies_v1_pb2 as wire
 from tests.unit.objects.traffic.making import Receiver, namespace, node, pod, policy
 
@@ -27,6 +30,29 @@ PORTS = (
     {"protocol": "UDP"},
     {"port": "dns", "protocol": "UDP"},
 )
+
+
+def entries_for(
+    node: str,
+    policies: Iterable[networking.NetworkPolicy],
+    pods: Iterable[core.Pod],
+    namespaces: Iterable[core.Namespace],
+    nodes: Iterable[core.Node] = (),
+) -> list[wire.Piece]:
+    """Returns all updates that a node needs in a cluster with these objects."""
+    tracker = NodePolicyTracker(send=lambda _nodes, _update: None)
+    changes = chain(
+        (tracker.set_namespace(each.metadata.name, dict(each.metadata.labels)) for each in namespaces),
+        (tracker.set_node(each.metadata.name, each) for each in nodes),
+        (tracker.set_pod((each.metadata.namespace, each.metadata.name), each) for each in pods),
+        (
+            tracker.set_policy((each.metadata.namespace, each.metadata.name), compile_policy(each))
+            for each in policies
+        ),
+    )
+    # Exhaust all generators.
+    deque(chain.from_iterable(changes), maxlen=0)
+    return [wire.Piece.FromString(update.encoded_entry) for update in tracker.updates_for(node)]
 
 
 class Cluster:

@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.objects.kinds import NODE, POD, SERVICE, name_of
 from orchestra.pb import meta
 from orchestra.store.informer import BY_CONTROLLER, BY_NODE, BY_OWNER, Informer, Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import namespace, node, pod, sample
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.kv.contract import Store
-from orchestra.store.kv.memory import MemoryStore
+from tests.memory_store import MemoryStore
 from tests.unit.store.replication.group import QUICK, Group
 from tests.unit.store.replication.members import open_member
 

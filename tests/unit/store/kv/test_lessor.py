@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.lessor import Lessor
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.commands import LeaseCheckpoint, LeaseExpire, LeaseGrant, decode, encode
 from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.model import Put, Range, Txn
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 
 async def put(store: MemoryStore, key: bytes, lease: int) -> None:

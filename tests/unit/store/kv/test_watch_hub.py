@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from orchestra.store.kv.contract import Compacted, StoreUnavailable, Watch
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.kv.watch_hub import (
     BATCH_EVENTS,
     BOOKMARK_REVISIONS,
@@ -18,6 +17,7 @@ from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
 from orchestra.store.mvcc.retention import Retention
+from tests.memory_store import MemoryStore
 
 WAIT_SECONDS = 30
 

@@ -17,7 +17,8 @@ from orchestra.store.mvcc.errors import CommandRefused, Corrupt, SpaceExceeded
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, DeleteRange, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention, plan_compaction
-from orchestra.store.mvcc.snapshot import restore, snapshot, state_hash
+from orchestra.store.mvcc.snapshot import restore, snapshot
+from tests.store_hashes import state_hash
 
 NOSPACE, CORRUPT = AlarmType.NOSPACE, AlarmType.CORRUPT
 

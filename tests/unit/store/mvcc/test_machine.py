@@ -21,7 +21,6 @@ from orchestra.store.mvcc.commands import (
     encode,
 )
 from orchestra.store.mvcc.errors import Compacted, FutureRevision, KeyNotFound, LeaseNotFound
-from orchestra.store.mvcc.hashing import hash_kv
 from orchestra.store.mvcc.leases import Lease
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import (
@@ -41,7 +40,8 @@ from orchestra.store.mvcc.model import (
     TxnResult,
 )
 from orchestra.store.mvcc.retention import Retention, plan_compaction
-from orchestra.store.mvcc.snapshot import CHUNK_BYTES, restore, snapshot, state_hash
+from orchestra.store.mvcc.snapshot import CHUNK_BYTES, restore, snapshot
+from tests.store_hashes import hash_kv, state_hash
 
 
 def apply(machine: KvStateMachine, command: Command) -> object:

@@ -28,7 +28,6 @@ from orchestra.store.mvcc.errors import (
     LeaseNotFound,
     SpaceExceeded,
 )
-from orchestra.store.mvcc.hashing import hash_kv
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import (
     AlarmMember,
@@ -47,7 +46,8 @@ from orchestra.store.mvcc.model import (
     Txn,
     TxnResult,
 )
-from orchestra.store.mvcc.snapshot import restore, snapshot, state_hash
+from orchestra.store.mvcc.snapshot import restore, snapshot
+from tests.store_hashes import hash_kv, state_hash
 from tests.unit.store.mvcc.plain_model import Model, Transaction, check_revision, inside, read
 
 KEYS = st.sampled_from([b"a", b"a/1", b"a/2", b"a/3", b"b", b"b/\xff", b"b/\xff\xff", b"c"])

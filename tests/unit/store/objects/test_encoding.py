@@ -5,11 +5,11 @@ import pytest
 from orchestra.base.errors import InternalError
 from orchestra.objects import kinds
 from orchestra.objects.kinds import Kind
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.encoding import with_revision
 from tests.contract.apis.steps import EVERY_KIND, place
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import sample
 from tests.wire_format import occurring_twice
 

@@ -5,7 +5,6 @@ import random
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -22,11 +21,12 @@ from orchestra.base.errors import (
 from orchestra.objects.kinds import DEPLOYMENT, EVENT, NAMESPACE, NODE, POD, SERVICE
 from orchestra.pb import core, meta
 from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import api_error
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import deployment, namespace, pod, sample, service
 
 # Namespaces

@@ -51,6 +51,10 @@ class Disk:
         self.snapshot_metadata, self.state = metadata, state
 
 
+def _fail_to_read() -> bytes:
+    raise OSError("the snapshot cannot be read")
+
+
 def pieces_of(state: Sequence[bytes], size: int = 3) -> Iterator[bytes]:
     """A state in chunks of a few commands."""
     for start in range(0, len(state), size):
@@ -168,10 +172,9 @@ class Group:
         node.reads.extend(ready.reads)
         node.core.advance(ready)
         for wanting in ready.snapshots_wanted:
-            if not self.offers_snapshots or not node.disk.snapshot_metadata.index:
-                node.core.snapshot_failed(wanting)
-            else:
-                node.core.offer_snapshot(wanting, node.disk.snapshot_metadata, pieces_of(node.disk.state))
+            is_readable = self.offers_snapshots and node.disk.snapshot_metadata.index
+            pieces = pieces_of(node.disk.state) if is_readable else iter(_fail_to_read, b"")
+            node.core.offer_snapshot(wanting, node.disk.snapshot_metadata, pieces)
 
     def send(self, messages: Sequence[Message]) -> None:
         self.network.extend(messages)

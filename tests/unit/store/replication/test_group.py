@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.store.kv.contract import LeaseNotFound, NoSpace, Store, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Event, Put, Range, Txn
-from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.replication.member import Member
+from tests.manual_clock import ManualClock
+from tests.store_hashes import state_hash
 from tests.unit.store.persistence.disks import FaultyDisk
 from tests.unit.store.replication.group import SETTINGS, WAIT_SECONDS, Group, id_of, leads
 from tests.waiting import until

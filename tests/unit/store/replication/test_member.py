@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.store.kv.contract import Compacted, LeaseNotFound, NoSpace, Store, StoreUnavailable
 from orchestra.store.mvcc.model import DeleteRange, KeyValue, Put, Range, Txn
 from orchestra.store.mvcc.retention import Retention
@@ -18,6 +17,7 @@ from orchestra.store.persistence.errors import Damaged, DirectoryInUse, DiskFail
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.requests import proposals
 from orchestra.store.replication.settings import MemberSettings
+from tests.manual_clock import ManualClock
 from tests.unit.store.persistence.disks import FaultyDisk
 from tests.unit.store.replication.group import WAIT_SECONDS
 from tests.unit.store.replication.members import open_member

@@ -10,7 +10,6 @@ import pytest
 
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import (
     InvalidMember,
@@ -22,6 +21,7 @@ from orchestra.store.replication.membership import (
     UnhealthyCluster,
 )
 from orchestra.store.replication.raft_loop.driver import MemberRemoved
+from tests.store_hashes import state_hash
 from tests.unit.store.replication.group import QUICK, SETTINGS, WAIT_SECONDS, Group, address, id_of, leads
 from tests.waiting import until
 

@@ -5,7 +5,6 @@ import tracemalloc
 import pytest
 
 from orchestra.aio.prometheus import Metrics
-from orchestra.base.clock import ManualClock
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.request_log.labels import Label
@@ -15,6 +14,7 @@ from orchestra_agent.network.ingress.monitoring.recent_lines import (
     TOTAL_BYTES_MAX,
     RecentLines,
 )
+from tests.manual_clock import ManualClock
 
 WEB = "Ingress/default/web"
 BUCKET = (

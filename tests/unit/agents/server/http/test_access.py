@@ -6,9 +6,9 @@ import pytest
 
 from orchestra.aio.http1 import RequestHead
 from orchestra.aio.rpc.contract import CallError, Code
-from orchestra.base.clock import ManualClock
 from orchestra_agent.server.http.access import AccessControl, Client, User
 from orchestra_agent.server.http.messages import parse_request
+from tests.manual_clock import ManualClock
 
 CLIENT = Client("10.0.0.1")
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.network.gateways import GROUP
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.bundled import bundled_crd, bundled_definitions
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 from tests.unit.api.rest.custom.widgets import MERGE, good, names
 from tests.unit.objects.custom.samples import manifest

@@ -15,8 +15,8 @@ from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 
 
 def pod(uid: str, node: str = "n1") -> core.Pod:

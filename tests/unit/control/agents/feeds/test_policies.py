@@ -15,8 +15,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery, meta
 from orchestra.store.events import EventRecorder
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.objects.traffic.making import Receiver, labels_of, pod, policy
 
 FROM_OPS = "{podSelector: {matchLabels: {app: db}}, ingress: [{from: [{namespaceSelector: {matchLabels: {team: ops}}}]}]}"

@@ -2,14 +2,14 @@
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.health.lease_extension import KEY, LeaseExtension
 from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put
 from orchestra.store.objects import ObjectStore
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 LEASE_MS = 30_000
 

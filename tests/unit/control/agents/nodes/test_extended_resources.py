@@ -4,8 +4,8 @@ from orchestra.base.clock import SystemClock
 from orchestra.control.agents.nodes.registration import write_node
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 
 
 async def test_patched_resources_stay_and_declared_ones_follow_the_agent():

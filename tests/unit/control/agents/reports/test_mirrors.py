@@ -9,8 +9,8 @@ from orchestra.objects.kinds import POD
 from orchestra.objects.pods.static_pods import HASH, mirror_of, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.store.samples import pod
 from tests.waiting import until
 

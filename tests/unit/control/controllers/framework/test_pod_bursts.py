@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.control.controllers.framework.contract import DONE, ReconcileResult
 from orchestra.control.controllers.framework.pod_bursts import COOLDOWN_NS_MAX, PodBursts
 from orchestra.control.controllers.framework.runner import Controller
+from tests.manual_clock import ManualClock
 from tests.unit.control.controllers.framework.test_runner import Scripted
 
 

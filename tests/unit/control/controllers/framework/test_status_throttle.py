@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.control.controllers.framework import pod_bursts, status_throttle
 from orchestra.control.controllers.framework.status_throttle import StatusThrottle
 from orchestra.objects.kinds import POD, REPLICA_SET, SERVICE
+from tests.manual_clock import ManualClock
 from tests.unit.control.controllers.cluster import replica_set, set_ready
 from tests.unit.control.controllers.framework.test_pod_bursts import change
 from tests.unit.control.controllers.network.test_endpoint_slices import endpoints

@@ -29,10 +29,10 @@ from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
 from orchestra.pb import batch, core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 
 NODES = ("n1", "n2", "n3")

@@ -20,8 +20,8 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import mirrors, snapshots
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.controllers.storage.test_snapshot_plans import own_volume, snapshot_volume
 

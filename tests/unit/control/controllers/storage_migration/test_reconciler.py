@@ -18,9 +18,9 @@ from orchestra.objects.kinds import STORAGE_VERSION_MIGRATION as MIGRATION
 from orchestra.objects.strategies.storage_version_migration import FAILED, RUNNING, SUCCEEDED, has_condition
 from orchestra.pb import core
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.api.rest.custom.test_custom_conversion import Webhook
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.objects.custom.samples import crd, custom, version

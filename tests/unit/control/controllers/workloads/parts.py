@@ -18,8 +18,8 @@ from orchestra.control.controllers.workloads.pod_control import PodControl
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.pb import apps, core
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents, replica_set
 
 

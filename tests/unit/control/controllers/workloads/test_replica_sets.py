@@ -2,9 +2,9 @@
 
 import asyncio
 
-from orchestra.base.clock import ManualClock
 from orchestra.objects.kinds import POD, REPLICA_SET, REPLICATION_CONTROLLER
 from orchestra.pb import core, meta
+from tests.manual_clock import ManualClock
 from tests.unit.control.controllers.cluster import World, replica_set, template
 
 

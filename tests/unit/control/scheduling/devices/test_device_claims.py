@@ -19,9 +19,9 @@ from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core, meta, resource, scheduling
 from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.worker_pool import sleep_with_replacement
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.scheduling.devices.making import (
     DRIVER,

@@ -11,7 +11,7 @@ from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import new_key, public_key_of
-from orchestra.store.kv.memory import MemoryStore
+from tests.memory_store import MemoryStore
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from orchestra.security.access.authn.vpn_records import (
 from orchestra.security.access.calls import Caller
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.auth.model import UNSECURED, User
-from orchestra.store.kv.memory import MemoryStore
+from tests.memory_store import MemoryStore
 
 GATEWAY = pb.Gateway(node="n1", cidr="10.94.0.0/22")
 NOW = 1_800_000_000

@@ -4,16 +4,16 @@ import random
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import AlreadyExists, Forbidden
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.admission.plugins.cluster_limits import LIMITS, ClusterLimit
 from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.growing import base_object, grow
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.objects.custom.samples import custom, definition, version
 
 CALLER = WriteOptions("user")

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, POD, RESOURCE_QUOTA
 from orchestra.objects.pods import token_volume
 from orchestra.pb import core
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import RangeResult
 from orchestra.store.objects import ObjectStore, WriteOptions
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 from tests.unit.store import samples
 from tests.webhook_servers import Servers, add, configuration, hook, patch, rule
 

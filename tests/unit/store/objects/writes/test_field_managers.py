@@ -5,17 +5,17 @@ from typing import Any
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.base.errors import BadRequest, Conflict
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import BY_NAME, CONFIG_MAP, DEPLOYMENT, POD
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.pb import core, meta
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.mvcc.model import Range
 from orchestra.store.objects import ObjectStore, WriteOptions
 from orchestra.store.objects.encoding import with_expanded_fields
+from tests.manual_clock import ManualClock
+from tests.memory_store import MemoryStore
 
 SECOND = 1_000_000_000
 CONTAINER = {"name": "web", "image": "nginx", "ports": [{"containerPort": 80}]}

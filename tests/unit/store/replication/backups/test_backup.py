@@ -13,7 +13,7 @@ import pytest
 from orchestra.store.mvcc.commands import LeaseGrant, encode
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
-from orchestra.store.mvcc.snapshot import snapshot, state_hash
+from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import (
     Damaged,
@@ -33,6 +33,7 @@ from orchestra.store.replication.backups.backup import (
 )
 from orchestra.store.replication.storage.bootstrap import Bootstrap, several_members, single_member
 from orchestra.store.replication.storage.datadir import DataDirectory
+from tests.store_hashes import state_hash
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
 from tests.unit.store.persistence.disks import FaultyDisk
 

@@ -10,7 +10,7 @@ import pytest
 from orchestra.store.mvcc.commands import Compact, encode
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.mvcc.snapshot import snapshot, state_hash
+from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import (
     Damaged,
@@ -26,6 +26,7 @@ from orchestra.store.replication.backups.offline import save_offline
 from orchestra.store.replication.entries import pack_entry_header
 from orchestra.store.replication.storage.bootstrap import Bootstrap, single_member
 from orchestra.store.replication.storage.datadir import DataDirectory
+from tests.store_hashes import state_hash
 
 CONFIGURATION = Configuration(frozenset((7, 8, 9)), context=b"names")
 BOOTSTRAP = Bootstrap("ab" * 16, 7, "m1", CONFIGURATION)

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.clock import ManualClock
 from orchestra.store.replication.leader.housekeeping import CONFIRMATION_VALID_NS, LeadershipConfirmation
+from tests.manual_clock import ManualClock
 from tests.unit.store.replication.group import Group, id_of
 from tests.waiting import until
 

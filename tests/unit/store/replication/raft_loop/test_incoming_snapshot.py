@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.mvcc.snapshot import state_hash
 from orchestra.store.persistence.disk import WritableFile
 from orchestra.store.replication.settings import MemberSettings
+from tests.store_hashes import state_hash
 from tests.unit.store.persistence.disks import FaultyDisk
 from tests.unit.store.replication.group import Group
 from tests.waiting import until

@@ -10,12 +10,13 @@ import pytest
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.mvcc.snapshot import snapshot, state_hash
+from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import Damaged, DiskFailed, DiskFull, WrongIdentity
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory
+from tests.store_hashes import state_hash
 from tests.unit.store.persistence.disks import FaultyDisk
 
 CONFIGURATION = Configuration(frozenset((7, 8, 9)), context=b"names")

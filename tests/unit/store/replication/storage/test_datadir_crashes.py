@@ -15,10 +15,11 @@ import pytest
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn
-from orchestra.store.mvcc.snapshot import snapshot, state_hash
+from orchestra.store.mvcc.snapshot import snapshot
 from orchestra.store.raft.model import Configuration, Entry, EntryKind, HardState, SnapshotMetadata
 from orchestra.store.replication.storage.bootstrap import Bootstrap
 from orchestra.store.replication.storage.datadir import DataDirectory
+from tests.store_hashes import state_hash
 from tests.unit.store.persistence.crashing import Crash, CrashingDisk
 from tests.variants import exhaustive_except
 

@@ -31,10 +31,10 @@ from orchestra.objects.volumes.mirrors import (
 from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
 from orchestra.store.informer import Informers
-from orchestra.store.kv.memory import MemoryStore
 from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
+from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.store.objects.admission.test_policies import enforce, policy, rule
 

@@ -1,4 +1,4 @@
-"""An in-memory key-value `Store` without Raft or disk, for tests.
+"""An in-memory key-value `Store` without Raft or disk.
 
 Writes are applied immediately, and are lost with the process. The state machine, the watches and the leases
 are the same code that a member of the Raft group runs.
