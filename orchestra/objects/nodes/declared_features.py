@@ -12,24 +12,19 @@ from typing import Final
 
 from orchestra.pb import core
 
-# The scheduler checks this one itself, once it knows that a pod needs an extended claim on a node.
-CLASS_RESOURCES: Final = "DRAExtendedResource"
 INIT_CONTAINER_RESIZE: Final = "InPlacePodVerticalScalingInitContainers"
 POD_LEVEL_RESIZE: Final = "InPlacePodLevelResourcesVerticalScaling"
 RESTART_ALL_CONTAINERS: Final = "RestartAllContainersOnContainerExits"
-# Orchestra's own names.
-DNS_SETTINGS: Final = "ClusterDNSSettings"
-TCP_TUNING: Final = "TCPTuningSysctls"
-_TUNING_SYSCTLS: Final = ("net.ipv4.tcp_notsent_lowat", "net.ipv4.tcp_slow_start_after_idle")
 
 # The features of this release's agent.
 DECLARED_FEATURES: Final = (
-    CLASS_RESOURCES,
-    DNS_SETTINGS,
     INIT_CONTAINER_RESIZE,
     POD_LEVEL_RESIZE,
     RESTART_ALL_CONTAINERS,
-    TCP_TUNING,
+    # Only a master of 0.7.0 asks for these.
+    "ClusterDNSSettings",
+    "DRAExtendedResource",
+    "TCPTuningSysctls",
 )
 
 
@@ -42,8 +37,6 @@ def _needed_to_start(spec: core.PodSpec) -> Iterator[str]:
     # The scheduler passes an excerpt of the pod, so `shape_keys.py` must keep the fields that are read here.
     if may_restart_all_containers(spec):
         yield RESTART_ALL_CONTAINERS
-    if any(each.name.replace("/", ".") in _TUNING_SYSCTLS for each in spec.securityContext.sysctls[:]):
-        yield TCP_TUNING
 
 
 def may_restart_all_containers(spec: core.PodSpec) -> bool:

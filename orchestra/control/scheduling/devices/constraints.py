@@ -41,7 +41,6 @@ from orchestra.objects.devices import (
 from orchestra.objects.devices.binding_conditions import readiness_of
 from orchestra.objects.devices.extended import ExtendedClaim, draft_claim
 from orchestra.objects.devices.taints import allocated_id, eviction_time
-from orchestra.objects.nodes.declared_features import CLASS_RESOURCES
 from orchestra.objects.pods.placement import term_matches
 from orchestra.objects.pods.resources import as_ordinary_claim
 from orchestra.pb import core, resource
@@ -55,7 +54,6 @@ _NOT_SEARCHED: Final = "node(s) not yet searched for devices"
 _TOO_MANY_DEVICES: Final = (
     f"{CANNOT_ALLOCATE} (a DeviceClass gives a pod at most {CLAIM_DEVICES_MAX} devices)"
 )
-_AGENT_TOO_OLD: Final = "node(s) had an agent that is too old for the extended resources of a DeviceClass"
 
 
 @dataclass(slots=True)
@@ -270,12 +268,6 @@ class DevicePlanner:
             by_lacking = index.partition(key, partial(_lacking_resources, needs.class_resources))
         for lacking, group in list(by_lacking.items()):
             among = group & nodes
-            if lacking or pod.status.HasField("extendedResourceClaimStatus"):
-                too_old = index.partition(CLASS_RESOURCES, lambda node: CLASS_RESOURCES in node.features).get(
-                    False, 0
-                )
-                yield from ((node.name, _AGENT_TOO_OLD) for node in cycle.nodes_of(among & too_old))
-                among &= ~too_old
             if lacking:
                 draft = draft_claim(
                     pod, {name: self._inventory.classes_by_resource[name] for name in lacking}

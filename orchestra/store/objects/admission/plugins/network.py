@@ -76,7 +76,6 @@ class ServiceAllocation(Plugin["core.Service"]):
                 + await self._addresses.release(old, addresses_of(old))
             )
         elif request.operation is not DELETE and not request.subresource:
-            # With `strict`, a cluster IP outside the Service ranges is refused, as in Kubernetes.
             ports = await self._ports.plan(new, old)
             addresses = await self._addresses.plan(new, old)
             request.reservations += ports + addresses
@@ -93,7 +92,6 @@ class DnsSettingsWarnings(LookupPlugin["core.ConfigMap"]):
             return
         from orchestra.objects.network import custom_dns
         from orchestra.objects.network.custom_dns.reading import DnsSettings
-        from orchestra.objects.nodes.declared_features import DNS_SETTINGS
         from orchestra.objects.pods.network import gives_pods_addresses
 
         warn = request.warn_if_stored
@@ -105,10 +103,7 @@ class DnsSettingsWarnings(LookupPlugin["core.ConfigMap"]):
         for warning in list(dict.fromkeys(settings.warnings))[:_DNS_WARNINGS_MAX]:
             warn(warning)
         nodes = await self._lookups.list_uncached(NODE) if settings.zones else []
-        without_network = [each for each in nodes if not gives_pods_addresses(each)]
-        outdated = [each for each in nodes if DNS_SETTINGS not in each.status.declaredFeatures]
-        for why, ignoring in (("have no pod network", without_network), ("need an upgrade", outdated)):
-            if ignoring:
-                names = ", ".join(each.metadata.name for each in ignoring[:_NODES_SHOWN])
-                more = ", ..." if len(ignoring) > _NODES_SHOWN else ""
-                warn(f"these DNS settings do not apply on the nodes that {why}: {names}{more}")
+        if ignoring := [each for each in nodes if not gives_pods_addresses(each)]:
+            names = ", ".join(each.metadata.name for each in ignoring[:_NODES_SHOWN])
+            more = ", ..." if len(ignoring) > _NODES_SHOWN else ""
+            warn(f"these DNS settings do not apply on the nodes that have no pod network: {names}{more}")

@@ -43,15 +43,19 @@ def pod(name):
     return core.Pod(metadata={"namespace": "default", "name": name}, spec=spec)
 
 
-@pytest.mark.parametrize(("features", "tuned"), [(DECLARED_FEATURES, {"tuned"}), ((), set())])
-async def test_a_pod_that_names_its_node_waits_for_an_agent_with_its_features(features, tuned):
+@pytest.mark.parametrize(("features", "sent"), [(DECLARED_FEATURES, {"needy"}), ((), set())])
+async def test_a_pod_that_names_its_node_waits_for_an_agent_with_its_features(features, sent):
     async with running() as cluster:
-        needy = pod("tuned")
-        needy.spec.securityContext.sysctls.add(name="net.ipv4.tcp_notsent_lowat", value="16384")
+        needy = pod("needy")
+        container = needy.spec.containers[0]
+        container.restartPolicy = "Never"
+        container.restartPolicyRules.add(
+            action="RestartAllContainers", exitCodes={"operator": "In", "values": [42]}
+        )
         for each in (needy, pod("plain")):
             await cluster.objects.create(each)
         agent = PodListener(await cluster.leader(), declared_features=features)
         cluster.agents.append(agent)
         await quiet()
-        assert agent.pods == {"plain", *tuned}
+        assert agent.pods == {"plain", *sent}
         assert (await cluster.objects.get(NODE, "", "n1")).status.declaredFeatures == sorted(features)

@@ -253,17 +253,14 @@ def test_a_pod_goes_to_the_node_that_has_its_cdi_device() -> None:
 def test_a_node_gets_only_the_pods_whose_features_it_declares() -> None:
     restarting = pod()
     restarting.spec.containers[0].restartPolicyRules.add(action="RestartAllContainers")
-    tuned = pod()
-    tuned.spec.securityContext.sysctls.add(name="net/ipv4/tcp_slow_start_after_idle", value="0")
     agent = node("n1")
     agent.status.conditions.add(type="PodNetwork", status="True")
     _, cycle = cluster(agent)
     assert cycle.choose(shape_of(pod())).node == "n1"
-    assert "1 node(s) didn't match Pod's required features" in cycle.choose(shape_of(tuned)).message
-    agent.status.declaredFeatures.append("TCPTuningSysctls")
+    assert "1 node(s) didn't match Pod's required features" in cycle.choose(shape_of(restarting)).message
+    agent.status.declaredFeatures.append("RestartAllContainersOnContainerExits")
     _, cycle = cluster(agent)
-    assert cycle.choose(shape_of(tuned)).node == "n1"
-    assert not cycle.choose(shape_of(restarting)).node
+    assert cycle.choose(shape_of(restarting)).node == "n1"
 
 
 def test_a_pod_with_its_own_users_waits_for_a_node_that_says_it_can() -> None:

@@ -9,7 +9,12 @@ from orchestra.objects.kinds import DEVICE_CLASS, RESOURCE_CLAIM, RESOURCE_QUOTA
 from orchestra.pb import core
 from tests.unit.control.scheduling.devices.making import claim, option, slice_of
 from tests.unit.control.scheduling.devices.test_device_claims import Cluster, cluster
-from tests.unit.control.scheduling.devices.test_waiting_pods import GPU, PROVIDER, upgrade, wanting
+from tests.unit.control.scheduling.devices.test_waiting_pods import (
+    GPU,
+    PROVIDER,
+    offer_plugin_devices,
+    wanting,
+)
 
 __all__ = ["cluster"]
 
@@ -31,7 +36,7 @@ async def used(cluster: Cluster) -> str:
 
 
 async def test_pods_and_claims_share_the_quota(cluster: Cluster) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     await cluster.create(
         PROVIDER, slice_of("a", "x", "y", "z"), quota(3), claim_for("own", 1), wanting("p", 2)
     )
@@ -46,7 +51,7 @@ async def test_pods_and_claims_share_the_quota(cluster: Cluster) -> None:
 
 
 async def test_a_copy_of_a_pods_extended_claim_is_charged(cluster: Cluster) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     await cluster.create(PROVIDER, slice_of("a", "x", "y"), quota(1), wanting("p"))
     (original,) = await cluster.claims()
     copy = claim_for("copy", 1)

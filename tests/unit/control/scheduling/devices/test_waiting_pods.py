@@ -16,7 +16,6 @@ from orchestra.objects.kinds import (
     RESOURCE_QUOTA,
     RESOURCE_SLICE,
 )
-from orchestra.objects.nodes.declared_features import DECLARED_FEATURES
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.resources import CLASS_RESOURCE_PREFIX
 from orchestra.pb import core, meta, scheduling
@@ -127,11 +126,10 @@ def wanting(name: str, count: int = 1, resource: str = GPU, **spec) -> core.Pod:
     return core.Pod(metadata=metadata, spec={"containers": [container("c", count, resource)], **spec})
 
 
-async def upgrade(cluster: Cluster, name: str, plugin_devices: int = 0) -> None:
-    """Gives a node a current agent, and this many devices of a device plugin."""
+async def offer_plugin_devices(cluster: Cluster, name: str, plugin_devices: int = 0) -> None:
+    """Gives a node this many devices of a device plugin."""
 
     def change(node: core.Node) -> None:
-        node.status.declaredFeatures[:] = sorted(DECLARED_FEATURES)
         for amounts in (node.status.capacity, node.status.allocatable):
             amounts[GPU].string = str(plugin_devices)
 
@@ -140,7 +138,7 @@ async def upgrade(cluster: Cluster, name: str, plugin_devices: int = 0) -> None:
 
 @pytest.mark.parametrize("resource", [GPU, f"{CLASS_RESOURCE_PREFIX}provider"])
 async def test_a_class_provides_an_extended_resource(cluster: Cluster, resource: str) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     await cluster.create(slice_of("a", "x", "y", "z"), *(wanting(f"p{n}", 2, resource) for n in range(5)))
     assert f"Insufficient {resource}" in unscheduled_message(await cluster.pod("p0"))
     await cluster.create(PROVIDER)
@@ -158,23 +156,15 @@ async def test_a_class_provides_an_extended_resource(cluster: Cluster, resource:
 
 
 async def test_a_node_with_a_device_plugin_uses_only_that(cluster: Cluster) -> None:
-    await upgrade(cluster, "a", plugin_devices=1)
-    await upgrade(cluster, "b")
+    await offer_plugin_devices(cluster, "a", plugin_devices=1)
+    await offer_plugin_devices(cluster, "b")
     await cluster.create(PROVIDER, slice_of("a", "x"), slice_of("b", "x"), *map(wanting, "pqr"))
     assert sorted(await cluster.nodes()) == ["", "a", "b"]
     assert list(map(allocated, await cluster.claims())) == [["b/x"]]
 
 
-async def test_an_old_agent_gets_no_pod_with_an_extended_claim(cluster: Cluster) -> None:
-    await cluster.create(PROVIDER, slice_of("a", "x"), wanting("p"))
-    assert "2 node(s) had an agent that is too old" in unscheduled_message(await cluster.pod("p"))
-    await upgrade(cluster, "a")
-    await asyncio.sleep(15)
-    assert await cluster.nodes() == ["a"]
-
-
 async def test_a_pod_gets_its_own_claims_together_with_its_extended_claim(cluster: Cluster) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     entries = [{"name": "own", "resourceClaimName": "c"}]
     await cluster.create(PROVIDER, slice_of("a", "x"), claim("c"), wanting("p", resourceClaims=entries))
     assert (await cluster.nodes(), list(map(allocated, await cluster.claims()))) == ([""], [[]])
@@ -187,10 +177,10 @@ async def test_a_pod_gets_its_own_claims_together_with_its_extended_claim(cluste
 async def test_a_pod_whose_extended_claim_is_of_no_use_goes_to_a_device_plugin(
     cluster: Cluster, loss: str
 ) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     await cluster.create(PROVIDER, slice_of("a", device("d", CONDITIONS)), wanting("p"))
     (made,) = await cluster.claims()
-    await upgrade(cluster, "b", plugin_devices=1)
+    await offer_plugin_devices(cluster, "b", plugin_devices=1)
     await cluster.remove(RESOURCE_SLICE, "a")
     if loss == "claim":
         await cluster.remove(RESOURCE_CLAIM, made.metadata.name)
@@ -201,7 +191,7 @@ async def test_a_pod_whose_extended_claim_is_of_no_use_goes_to_a_device_plugin(
 
 async def test_a_claim_that_an_earlier_leader_left_behind_is_replaced() -> None:
     cluster = await new_cluster()
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     await cluster.create(PROVIDER, slice_of("a", "x"), wanting("p"))
     await cluster.create(draft_claim(await cluster.pod("p"), {GPU: "gone"}).claim)
     async with cluster.leader():
@@ -210,7 +200,7 @@ async def test_a_claim_that_an_earlier_leader_left_behind_is_replaced() -> None:
 
 
 async def test_a_pod_with_an_extended_resource_preempts_for_cpu(cluster: Cluster) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     low = wanting("low", 1, "cpu", nodeSelector={HOST: "a"})
     high = wanting("high", priorityClassName="high")
     high.spec.containers[0].resources.limits["cpu"].string = "1"
@@ -223,7 +213,7 @@ async def test_a_pod_with_an_extended_resource_preempts_for_cpu(cluster: Cluster
 
 
 async def test_a_pod_whose_extended_claim_exceeds_a_quota_says_so_and_keeps_no_room(cluster: Cluster) -> None:
-    await upgrade(cluster, "a")
+    await offer_plugin_devices(cluster, "a")
     hard = {"provider.deviceclass.resource.k8s.io/devices": {"string": "0"}}
     quota = core.ResourceQuota(metadata={"name": "few", "namespace": "default"}, spec={"hard": hard})
     refused = wanting("p")
@@ -269,7 +259,6 @@ def test_the_newest_class_provides_a_resource() -> None:
 
 def test_a_simulation_counts_the_devices_behind_an_extended_resource() -> None:
     cycle = cycle_of("a1")
-    cycle.view.nodes["a1"].features = frozenset(DECLARED_FEATURES)
     devices = SimulatedDevices([PROVIDER, slice_of("a1", "x")])
     first, second = map(wanting, "pq")
 

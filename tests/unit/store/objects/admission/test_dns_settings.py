@@ -85,5 +85,4 @@ async def test_the_nodes_that_ignore_the_settings_are_named(objects: ObjectStore
     await objects.create(core.Node(metadata={"name": "n1"}))
     assert await warnings_of(objects, "kube-dns", {"upstreamNameservers": '["10.0.0.1"]'}) == [
         "these DNS settings do not apply on the nodes that have no pod network: n1",
-        "these DNS settings do not apply on the nodes that need an upgrade: n1",
     ]
