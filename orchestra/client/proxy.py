@@ -6,7 +6,6 @@ pods.
 
 import asyncio
 import socket
-import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -16,6 +15,7 @@ import h11
 
 from orchestra.aio import http1
 from orchestra.base.errors import BadRequest, DeadlineExceeded, Unavailable
+from orchestra.base.system.trusted_authorities import unverified_context
 from orchestra.client.client import Client
 from orchestra.client.exchange import PIECE_BYTES, Exchange
 from orchestra.client.forward import pump
@@ -74,11 +74,7 @@ async def proxy_request(
                 await keep_awake(client, namespace, parsed.name, stack)
                 pod, port = await service_endpoint(client, namespace, parsed)
             async with client.connect(namespace, pod, port) as tunnel, _as_socket(tunnel) as sock:
-                tls = (
-                    {"ssl": _unverified_tls_context(), "server_hostname": ""}
-                    if parsed.scheme == "https"
-                    else {}
-                )
+                tls = {"ssl": unverified_context(), "server_hostname": ""} if parsed.scheme == "https" else {}
                 reader, writer = await asyncio.open_connection(sock=sock, **tls)  # type: ignore[arg-type]
                 try:
                     writer.write(request)
@@ -149,11 +145,3 @@ async def _as_socket(tunnel: Exchange) -> AsyncIterator[socket.socket]:
             # only means that we have closed the socket pair.
             with suppress(ConnectionError, asyncio.CancelledError):
                 pumping.result()
-
-
-def _unverified_tls_context() -> ssl.SSLContext:
-    # As in Kubernetes, a pod's certificate is not verified, since no known CA signs it.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context

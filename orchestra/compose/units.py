@@ -50,29 +50,6 @@ def duration_seconds(text: str) -> float:
     return parse_duration(text) / NANOSECONDS_PER_SECOND
 
 
-def format_duration(nanoseconds: int) -> str:
-    """Returns a duration as Go prints it, such as `1h0m0s`, `1.5s` or `250ms`."""
-    if nanoseconds < 0:
-        return "-" + format_duration(-nanoseconds)
-    if nanoseconds == 0:
-        return "0s"
-    for unit, digits in (("ns", 0), ("µs", 3), ("ms", 6)):
-        if nanoseconds < 1000 * 10**digits:
-            return _decimal(nanoseconds, digits) + unit
-    all_minutes, rest = divmod(nanoseconds, _NANOSECONDS["m"])
-    hours, minutes = divmod(all_minutes, 60)
-    seconds = _decimal(rest, 9) + "s"
-    if hours:
-        return f"{hours}h{minutes}m{seconds}"
-    return f"{minutes}m{seconds}" if minutes else seconds
-
-
-def _decimal(number: int, digits: int) -> str:
-    """Returns `number / 10**digits` without trailing zeros."""
-    whole, fraction = divmod(number, 10**digits)
-    return f"{whole}.{fraction:0{digits}}".rstrip("0") if fraction else str(whole)
-
-
 def parse_size(text: str) -> int:
     """Returns the bytes of a size such as `64m` or `1.5GB`. Units are powers of 1024. Raises ValueError."""
     if re.fullmatch(r"[-+]?[0-9]{1,18}", text):

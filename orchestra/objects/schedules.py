@@ -14,6 +14,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.objects.times import parse_duration_ns
+
 _PREDEFINED_SCHEDULES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -23,20 +26,6 @@ _PREDEFINED_SCHEDULES = {
     "@midnight": "0 0 * * *",
     "@hourly": "0 * * * *",
 }
-_UNIT_NS = {
-    "ns": 1,
-    "us": 10**3,
-    # Go accepts both the micro sign (U+00B5) and the Greek letter mu (U+03BC).
-    "µs": 10**3,
-    "μs": 10**3,
-    "ms": 10**6,
-    "s": 10**9,
-    "m": 60 * 10**9,
-    "h": 3600 * 10**9,
-}
-# One number with its unit in a Go duration, such as `30m` in `1h30m`.
-_DURATION_PART = re.compile(r"(\d++\.?\d*+|\.\d++)(ns|us|µs|μs|ms|s|m|h)", re.ASCII)
-_EVERY = re.compile(rf"@every ([-+]?)(0|(?:{_DURATION_PART.pattern})+)", re.ASCII)
 _ZONE = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 _SCHEDULE_CHARS_MAX = 512
 _EPOCH = datetime(1970, 1, 1)
@@ -157,18 +146,13 @@ def parse_schedule(text: str, zone: str = "") -> Schedule:
 
 def _parse_interval(text: str) -> int:
     """Returns the seconds of `@every DURATION`. As in Kubernetes, they are truncated, and at least 1."""
-    from fractions import Fraction
-
-    found = _EVERY.fullmatch(text)
-    # The pattern's first group is the sign, and the second is the duration without it.
-    ns = (
-        sum(Fraction(number) * _UNIT_NS[unit] for number, unit in _DURATION_PART.findall(found[2]))
-        if found
-        else 0
-    )
-    if not found or ns >= 1 << 63:
-        raise ValueError("@every needs a duration of less than 292 years, such as 90s, 1.5h or 1h30m")
-    return 1 if found[1] == "-" else max(int(ns) // 10**9, 1)
+    try:
+        ns = parse_duration_ns(text.removeprefix("@every "))
+    except ValueError:
+        raise ValueError(
+            "@every needs a duration of less than 292 years, such as 90s, 1.5h or 1h30m"
+        ) from None
+    return max(ns // NS_PER_SECOND, 1)
 
 
 def _terms(field: str) -> list[str]:

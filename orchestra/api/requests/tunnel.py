@@ -8,11 +8,11 @@ import ssl
 import sys
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
-from functools import cache
 from typing import Protocol
 
 from orchestra.aio.pipes import PIPE_CHUNK_BYTES, Pipe
 from orchestra.api.requests.pod_streams import PodStreams
+from orchestra.base.system.trusted_authorities import unverified_context
 from orchestra.pb import streams_v1_pb2 as streams
 
 
@@ -93,7 +93,7 @@ class TlsTunnel:
         self._tunnel = tunnel
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
-        self._tls = (context or _any_certificate()).wrap_bio(
+        self._tls = (context or unverified_context()).wrap_bio(
             self._incoming, self._outgoing, server_hostname=host or None
         )
 
@@ -140,12 +140,3 @@ class TlsTunnel:
         if self._outgoing.pending:
             await self._tunnel.write(self._outgoing.read())
         return bool(self._incoming.write(await self._tunnel.read()))
-
-
-@cache
-def _any_certificate() -> ssl.SSLContext:
-    # As in Kubernetes' proxy, a pod's certificate is not verified, because no known CA has signed it.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context

@@ -1,7 +1,8 @@
-"""Makes the library requests trust the machine's certificate authorities, as the rest of Orchestra does."""
+"""Which certificates a TLS client trusts: those of the machine's certificate authorities, or any."""
 
 import os
 import ssl
+from functools import cache
 
 
 def requests_variables() -> dict[str, str]:
@@ -9,3 +10,12 @@ def requests_variables() -> dict[str, str]:
     file = ssl.get_default_verify_paths().cafile
     is_chosen = os.environ.get("REQUESTS_CA_BUNDLE") or os.environ.get("CURL_CA_BUNDLE")
     return {"REQUESTS_CA_BUNDLE": file} if file and not is_chosen else {}
+
+
+@cache
+def unverified_context() -> ssl.SSLContext:
+    """Accepts any certificate, as Kubernetes does with pods, whose certificates no known CA has signed."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

@@ -11,6 +11,7 @@ from orchestra.aio.http1 import BadHead, status_of_get
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import Forbidden
 from orchestra.base.system.portability import socket_error_message
+from orchestra.base.system.trusted_authorities import unverified_context
 from orchestra.objects.kinds import EVENT, INGRESS
 from orchestra.objects.network.exposing import (
     IngressRoute,
@@ -154,11 +155,8 @@ async def _has_certificate(writer: asyncio.StreamWriter, host: str) -> bool:
     """
     from cryptography import x509
 
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
     with contextlib.suppress(ssl.SSLError, ValueError, x509.ExtensionNotFound):
-        await writer.start_tls(context, server_hostname=host)
+        await writer.start_tls(unverified_context(), server_hostname=host)
         certificate = x509.load_der_x509_certificate(writer.get_extra_info("ssl_object").getpeercert(True))
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         return not {host, f"*.{host.partition('.')[2]}"}.isdisjoint(names.get_values_for_type(x509.DNSName))

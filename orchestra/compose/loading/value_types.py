@@ -18,8 +18,9 @@ from orchestra.compose.loading.nodes import Node
 from orchestra.compose.loading.scalars import Timestamp, as_boolean, as_text
 from orchestra.compose.loading.selection import RESOURCE_KINDS
 from orchestra.compose.project import KeyPath, Location
-from orchestra.compose.units import format_duration, parse_duration, parse_size
+from orchestra.compose.units import parse_duration, parse_size
 from orchestra.objects.syntax import invisible
+from orchestra.objects.times import format_duration
 
 _INT64_MAX = 2**63 - 1
 _INTEGER = re.compile(r"[-+]?[0-9]{1,20}")

@@ -43,3 +43,11 @@ def all_steps(steps: Iterable[routes.Step]) -> Iterator[routes.Step]:
     for step in steps:
         yield step
         yield from all_steps(step.branch.steps)
+
+
+def only_redirects_to_https(rule: routes.Rule) -> bool:
+    """Whether a rule sends the unchanged request to HTTPS."""
+    redirect = rule.redirect
+    return redirect.scheme == "https" and not (
+        redirect.host or redirect.location or redirect.HasField("path")
+    )

@@ -9,6 +9,7 @@ all routes there, because its cluster IP leads to them anyway.
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Final, NamedTuple
 
+from orchestra.objects.network.route_scripts import only_redirects_to_https
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.proxy_link import HostKey, PermittedRoutes, ServicePort, Target
 from orchestra_agent.network.services.catalog import ServiceKey
@@ -72,13 +73,6 @@ def _uses_of(key: HostKey, host: routes.Host) -> Iterator[_Use]:
             yield _Use(needs, key, (rule.source, needs[0] if needs else None), has_sign_in=has_sign_in)
 
 
-def _only_upgrades_to_https(rule: routes.Rule) -> bool:
-    redirect = rule.redirect
-    return redirect.scheme == "https" and not (
-        redirect.host or redirect.location or redirect.HasField("path")
-    )
-
-
 class RouteIndex:
     """Finds the routes of a grant. `front_services` has the Service's port in front of each front, if any."""
 
@@ -105,7 +99,7 @@ class RouteIndex:
         self._dashboard = [use for use in uses if use.target[0] == _DASHBOARD]
         # In the Gateway API, the redirect to HTTPS is a route of its own. It reveals nothing, so all get it.
         rules = [rule for host in hosts.values() for rule in host.rules if rule.source not in forwarding]
-        others = {rule.source for rule in rules if not _only_upgrades_to_https(rule)}
+        others = {rule.source for rule in rules if not only_redirects_to_https(rule)}
         self._upgrading = {rule.source for rule in rules} - others
 
     def _add(self, use: _Use) -> None:

@@ -7,6 +7,7 @@ all. `PodMachine` decides in which order the containers of a pod start and stop.
 from collections.abc import Callable
 
 from orchestra.objects.pods.phases import RESTARTED_REASON, STOPPED_REASON
+from orchestra.objects.times import format_duration
 from orchestra_agent.images.contract import INVALID_NAME, NEVER_PULL, PULL_ERROR
 from orchestra_agent.pod_model.lifecycle.container_probes import ContainerProbes
 from orchestra_agent.pod_model.lifecycle.container_stops import ContainerStops
@@ -47,7 +48,6 @@ from orchestra_agent.pod_model.lifecycle.states import (
     PodState,
     Stage,
     Termination,
-    format_duration,
 )
 
 # The exit code of a container whose program could not be executed, as in Kubernetes.

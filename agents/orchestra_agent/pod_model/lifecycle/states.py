@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
-from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
+from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.pods.phases import NO_RESTART, STOPPED
 from orchestra_agent.pod_model.lifecycle.events import CONFIG_ERROR
 from orchestra_agent.pod_model.lifecycle.health import Health, initial_health
@@ -331,11 +331,3 @@ class PodState:
         if self.stage is Stage.RESTARTING:
             return False
         return all(container.phase is Phase.DONE for container in self.app_containers) or self.init_failed
-
-
-def format_duration(ns: int) -> str:
-    """Formats a duration as Go does: `10s`, `1m20s`, `500ms`."""
-    if ns < NS_PER_SECOND:
-        return f"{ns // NS_PER_MS}ms"
-    minutes, seconds = divmod(ns // NS_PER_SECOND, 60)
-    return f"{minutes}m{seconds}s" if minutes else f"{seconds}s"

@@ -13,10 +13,10 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError
+from orchestra.base.system.trusted_authorities import unverified_context
 from orchestra.base.versions import KUBERNETES_VERSION
 from orchestra_agent.network.kernel import netns
 
@@ -152,15 +152,6 @@ class _Response:
             self.location = b"".join(_LOCATION.findall(head)[-1:]).strip()
 
 
-@lru_cache(maxsize=1)
-def _insecure_tls_context() -> ssl.SSLContext:
-    """Returns TLS settings that accept any certificate, as Kubernetes' probes do."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
-
-
 async def open_node_socket(host: str) -> socket.socket:
     """The default SocketOpener, for a pod that the agent reaches from its own network."""
     # If the agent runs without root, pods can only be reached from another network namespace than the
@@ -214,7 +205,7 @@ async def _exchange_over_tls(
     connection: socket.socket, host: str, request: bytes, response: _Response
 ) -> None:
     reader, writer = await asyncio.open_connection(
-        sock=connection, ssl=_insecure_tls_context(), server_hostname=host
+        sock=connection, ssl=unverified_context(), server_hostname=host
     )
     try:
         writer.write(request)

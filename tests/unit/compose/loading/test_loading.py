@@ -17,7 +17,8 @@ from orchestra.compose.loading import (
 from orchestra.compose.loading.commands import split_command
 from orchestra.compose.project import ComposeError
 from orchestra.compose.rendering import render_json, render_yaml
-from orchestra.compose.units import format_duration, parse_duration, parse_size
+from orchestra.compose.units import parse_duration, parse_size
+from orchestra.objects.times import format_duration
 from tests.unit.compose.loading.projects import EVERY_KEY, PROJECTS, REFUSED, Example, service, single
 
 

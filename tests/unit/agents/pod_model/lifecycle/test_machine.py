@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND as NS
+from orchestra.objects.times import format_duration
 from orchestra.pb import core
 from orchestra_agent.pod_model.lifecycle.events import (
     CONFIG_ERROR,
@@ -51,7 +52,7 @@ from orchestra_agent.pod_model.lifecycle.plans import (
     RestartRule,
     plan_of,
 )
-from orchestra_agent.pod_model.lifecycle.states import Phase, Stage, format_duration
+from orchestra_agent.pod_model.lifecycle.states import Phase, Stage
 
 
 class Bench:

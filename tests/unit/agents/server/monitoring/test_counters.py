@@ -24,10 +24,10 @@ def test_reads_writes_and_pressure_reach_the_pages():
     assert {line for line in pages.cadvisor().text().splitlines() if line[0] != "#"} == {
         f"container_pressure_io_waiting_seconds_total{{{labels}}} 2.5",
         f"container_pressure_io_stalled_seconds_total{{{labels}}} 7e-06",
-        f'container_fs_reads_bytes_total{{{on_device}}} 1.0',
-        f'container_fs_writes_bytes_total{{{on_device}}} 2.0',
-        f'container_fs_reads_total{{{on_device}}} 3.0',
-        f'container_fs_writes_total{{{on_device}}} 4.0',
+        f"container_fs_reads_bytes_total{{{on_device}}} 1.0",
+        f"container_fs_writes_bytes_total{{{on_device}}} 2.0",
+        f"container_fs_reads_total{{{on_device}}} 3.0",
+        f"container_fs_writes_total{{{on_device}}} 4.0",
     }
     some = pages.summary()["pods"][0]["containers"][0]["io"]["psi"]["some"]
     assert some == {"total": 2_500_000, "avg10": 1.25, "avg60": 0, "avg300": 0}

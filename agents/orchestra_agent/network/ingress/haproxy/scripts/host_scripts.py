@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from orchestra.objects.network.path_patterns import literal_start
+from orchestra.objects.network.route_scripts import only_redirects_to_https
 from orchestra.objects.network.route_templates import BACKEND_VARIABLES, literal_template
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra_agent.network.ingress.haproxy.desired import namespace_of
@@ -87,7 +88,8 @@ def inherit_scripts(rules: Sequence[routes.Rule], scripts: Sequence[routes.HostS
     result = []
     for rule in rules:
         script = merged.get(_owner_of(rule.source))
-        result.append(rule if script is None or _only_redirects_to_https(rule) else _inherit(rule, script))
+        # After a redirect to HTTPS, the scripts run again.
+        result.append(rule if script is None or only_redirects_to_https(rule) else _inherit(rule, script))
     return result
 
 
@@ -150,14 +152,6 @@ def _merge_by_namespace(scripts: Sequence[routes.HostScript]) -> dict[str, route
             seen.add(identity)
             merged.setdefault(namespace, routes.HostScript(source=script.source)).MergeFrom(content)
     return merged
-
-
-def _only_redirects_to_https(rule: routes.Rule) -> bool:
-    """Whether a rule sends the unchanged request to HTTPS, where the scripts then run again."""
-    redirect = rule.redirect
-    return redirect.scheme == "https" and not (
-        redirect.host or redirect.location or redirect.HasField("path")
-    )
 
 
 def _inherit(rule: routes.Rule, host_script: routes.HostScript) -> routes.Rule:
