@@ -11,6 +11,9 @@ KUBERNETES_VERSION: Final = "1.37.2"
 Release = tuple[int, int]
 # The oldest release whose masters, agents, spawners and clients run beside this one.
 OLDEST_PEER: Final[Release] = (0, 7)
+UPGRADE_ADVICE: Final = (
+    "upgrade through each release in between, or stop the whole cluster and start it on the new release"
+)
 _SEPARATOR: Final = "+orchestra."
 # A semantic version such as v1.37.2+orchestra.0.7.0. Helm charts and operators ignore the part after the plus
 # sign in comparisons.
@@ -45,7 +48,5 @@ def too_old_message(peer: str, version: str = "") -> str:
     """
     oldest = "{}.{}.0".format(*OLDEST_PEER)
     release = f"Orchestra {orchestra_version_of(version)}" if version else "an earlier release"
-    return (
-        f"{peer} runs {release}, but {orchestra.__version__} runs only beside {oldest} or later: "
-        "upgrade through each release in between, or stop the whole cluster and start it on the new release"
-    )
+    problem = f"{peer} runs {release}, but {orchestra.__version__} runs only beside {oldest} or later"
+    return f"{problem}: {UPGRADE_ADVICE}"

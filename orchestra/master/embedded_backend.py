@@ -87,12 +87,13 @@ class EmbeddedBackend:
         self._own_member = OwnMember(settings, member, ask_hello)
         self._transport = transport
         self._etcd: EtcdServer | None = None
-        self._health = MemberHealth(member, ask_hello)
+        self._health = MemberHealth(member, ask_hello, transport.refusals if transport else dict)
         self.members: Members | None = Members(
             member,
             member.election,
             conditions=self._health.conditions,
             connected=transport.connected if transport else None,
+            tls=gate.keys.dial_tls if gate else None,
         )
         self._snapshots: LocalSnapshots | None = None
         # Without --backup-to, it is None until this master leads a cluster that has a stored setting.

@@ -30,6 +30,7 @@ from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import as_api_errors
 from orchestra.store.replication.health import GroupContact
+from orchestra.store.replication.network.releases import release_refusal
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
@@ -164,5 +165,8 @@ async def open_etcd(settings: MasterSettings) -> EtcdBackend:
         presence = MasterPresence(store, settings.name)
         # Load the other masters now. Otherwise the first image push would be stored on this master only.
         await presence.load()
+        asked = (release_refusal((address,), gate.keys.dial_tls) for address in presence.masters)
+        for refusal in filter(None, await asyncio.gather(*asked)):
+            raise OrchestraError(refusal)
         return EtcdBackend(store, election, stack.pop_all(), gate, presence)
     raise AssertionError("unreachable")

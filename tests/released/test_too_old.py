@@ -1,90 +1,108 @@
-"""A release before the last one is refused before anything changes, and the printed advice works."""
+"""Masters and agents of the release before the last are refused, and a cluster that was stopped as a whole starts."""
 
-import shlex
+from pathlib import Path
 
 import pytest
 
-from orchestra import __version__
-from tests.integration.fleet.laptop import INVENTORY, ROLLED_OUT, Laptop, Terminal, assert_bare
-from tests.integration.fleet.machines import Machines
-from tests.integration.fleet.test_install import ORCHESTRA
-from tests.needs import needs_pod_network
-from tests.released.site import Site
-from tests.released.versions import VERSIONS, old_code
+from orchestra.base.versions import UPGRADE_ADVICE
+from tests.needs import needs_root
+from tests.released.group import MASTERS, SERVER, reset_agent, start_agent, start_master, until_masters_listen
+from tests.released.site import ROOT, Site
+from tests.released.versions import LAST_RELEASE, VERSIONS, old_code
+from tests.waiting import until
 
+pytestmark = needs_root
 TOO_OLD = VERSIONS[-2]
-ADDRESS = "127.84.0.1:7170"
-ADVICE = "upgrade through each release in between"
-SYNC_PROGRAM = """
-import sys
-from orchestra.base.errors import OrchestraError
-from orchestra.client import SyncClient
-
-try:
-    SyncClient(sys.argv[1]).delete("namespaces", "", "shop")
-except OrchestraError as error:
-    print(error)
+ADDRESS = "127.84.0.11"
+FIRST = f"{MASTERS['m1']}:7170"
+POD = """
+apiVersion: v1
+kind: Pod
+metadata: {name: kept}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers: [{name: main, command: [sleep, "1000"]}]
 """
 
 
-async def test_a_client_neither_reads_from_nor_writes_to_such_a_master(tmp_path):
+async def until_refusal_is_logged(site: Site, name: str) -> None:
+    await until(site.log(name).read_text, lambda text: UPGRADE_ADVICE in text)
+
+
+async def start_alone(site: Site, name: str, *words: str, code: Path = ROOT) -> None:
+    address = MASTERS[name]
+    await site.start(
+        name, "master", "--name", name, "--listen", f"{address}:7170", "--peer-listen", f"{address}:7171",
+        "--data-dir", name, *words, code=code,
+    )  # fmt: skip
+
+
+async def test_an_agent_and_a_master_refuse_each_other(tmp_path: Path) -> None:
     old = old_code(TOO_OLD)
     async with Site(tmp_path) as site:
-        await site.start("m1", "master", "--data-dir", "m1", "--listen", ADDRESS, code=old)
-        await site.until_done("get", "namespace", "default", "-s", ADDRESS, code=old)
-        for words in (("get", "namespaces"), ("create", "namespace", "shop")):
-            code, _, said = await site.run(*words, "-s", ADDRESS)
-            assert (code, f"runs Orchestra {TOO_OLD}" in said, ADVICE in said) == (1, True, True), said
-        program = await site.python(SYNC_PROGRAM, ADDRESS)
-        assert ADVICE in (await program.communicate())[0].decode()
-        assert "shop" not in await site.printed("get", "namespaces", "-s", ADDRESS, code=old)
+        await start_alone(site, "m1", code=old)
+        await until_masters_listen(site, "m1")
+        # With --stop-pods, its spawner ends with it, as when the machine is restarted.
+        words = "--name", "n1", "--master", FIRST, "--data-dir", "n1", "--address", ADDRESS, "--stop-pods"
+        await site.start("n1", "agent", *words, code=old)
+        await start_agent(site, "n2", "127.84.0.12", 22000)
+        try:
+            (tmp_path / "pod.yaml").write_text(POD)
+            await site.until_done("apply", "-f", "pod.yaml", "-s", FIRST, code=old)
+            await site.printed("wait", "pod/kept", "--for=condition=Ready", "-s", FIRST, code=old)
+            await until_refusal_is_logged(site, "n2")
+            assert await site.printed("get", "nodes", "-o", "name", "-s", FIRST, code=old) == "node/n1\n"
+
+            await site.stop("m1")
+            await start_alone(site, "m1")
+            await until_refusal_is_logged(site, "n1")
+            _, out, _ = await until(lambda: site.run("status", "-s", FIRST), lambda ran: "refused" in ran[1])
+            assert "n1 is refused" in out
+
+            await site.stop("n1")
+            await start_agent(site, "n1", ADDRESS, 21000)
+            await site.printed("wait", "node/n1", "node/n2", "--for=condition=Ready", "-s", FIRST)
+            await site.until_done("exec", "-s", FIRST, "kept", "--", "true")
+        finally:
+            await reset_agent(site, "n1")
+            await reset_agent(site, "n2")
 
 
-@needs_pod_network
+async def test_masters_refuse_each_other_until_all_are_new(tmp_path: Path) -> None:
+    old = old_code(TOO_OLD)
+    async with Site(tmp_path) as site:
+        for name in MASTERS:
+            await start_master(site, name, old)
+        await until_masters_listen(site, *MASTERS)
+        await site.until_done("create", "configmap", "before", "-s", SERVER, code=old)
+        await site.stop("m1")
+        await start_master(site, "m1")
+        for name in MASTERS:
+            await until_refusal_is_logged(site, name)
+        assert "connected to a peer" not in site.log("m1").read_text().rpartition("opened the store")[2]
+
+        await site.stop("m2")
+        await start_master(site, "m2")
+        await site.until_done("get", "configmap/before", "-s", FIRST)
+        await until(lambda: site.run("member", "list", "-s", FIRST), lambda ran: UPGRADE_ADVICE in str(ran))
+
+
 @pytest.mark.exhaustive
-@pytest.mark.timeout(1800)
-async def test_a_fleet_is_refused_and_then_stops_and_starts_as_a_whole(tmp_path):
-    code = old_code(TOO_OLD)
-    with Machines(tmp_path, 3) as machines:
-        laptop = Laptop(tmp_path, machines)
-        with_release = f"export PYTHONPATH={shlex.quote(f'{code}:{code}/agents')};"
-        (laptop.home / "fleet.yaml").write_text(INVENTORY % ", ".join(machines.names))
-        await laptop.type(f"{with_release} orchestra fleet up -f fleet.yaml")
-        await laptop.type(f"{with_release} orchestra apply -f examples/web.yaml && {ROLLED_OUT}")
-
-        def files():
-            return [
-                machines.run(name, "ls /opt/orchestra/releases /opt/orchestra") for name in machines.names
-            ]
-
-        before = files()
-        assert ADVICE in await laptop.type("orchestra fleet up", code=1)
-        refusal = await laptop.type("orchestra fleet upgrade", code=1)
-        assert files() == before
-
-        for command in refusal.partition("with the new one:\n")[2].splitlines():
-            await laptop.type(command)
-        assert set((await laptop.releases()).values()) == {__version__.removesuffix(".dev0")}
-        await laptop.type(f"{ROLLED_OUT} && orchestra exec deployment/web -- true")
-
-        assert "more than one release back" in await laptop.upgrade(TOO_OLD, code=1)
-        await laptop.type("orchestra fleet reset --yes --delete-data")
-        assert_bare(machines)
+@pytest.mark.parametrize("is_joiner_old", [False, True])
+async def test_a_master_does_not_join_across_the_gap(tmp_path: Path, is_joiner_old: bool) -> None:
+    first, joiner = (ROOT, old_code(TOO_OLD)) if is_joiner_old else (old_code(TOO_OLD), ROOT)
+    async with Site(tmp_path) as site:
+        await start_alone(site, "m1", code=first)
+        await site.until_done("get", "namespaces", "-s", FIRST, code=first)
+        await start_alone(site, "m2", "--join", FIRST, code=joiner)
+        await until_refusal_is_logged(site, "m2")
+        assert "m2" not in await site.printed("member", "list", "-s", FIRST, code=first)
 
 
-@needs_pod_network
 @pytest.mark.exhaustive
-@pytest.mark.timeout(1800)
-async def test_an_installed_machine_is_refused_until_it_is_stopped(tmp_path):
-    code = old_code(TOO_OLD)
-    with Machines(tmp_path, 1) as machines:
-        machine = Terminal(machines, machines.names[0])
-        machine.root(f"export PYTHONPATH={code}:{code}/agents; {ORCHESTRA} install")
-        machine.root("orchestra create deployment web -- sleep 1h && orchestra rollout status deployment/web")
-        assert ADVICE in machine.root(f"{ORCHESTRA} install", 1)
-        assert ADVICE in machine.root(f"{ORCHESTRA} install --upgrade", 1)
-
-        machine.root("orchestra service stop agent && orchestra service stop master")
-        machine.root(f"{ORCHESTRA} install --upgrade")
-        assert machine.root("orchestra version").count(__version__) == 2
-        await machine.until("orchestra exec deployment/web -- echo it runs", "it runs")
+async def test_a_master_of_the_last_release_joins(tmp_path: Path) -> None:
+    async with Site(tmp_path) as site:
+        await start_alone(site, "m1")
+        await site.until_done("get", "namespaces", "-s", FIRST)
+        await start_alone(site, "m2", "--join", FIRST, code=old_code(LAST_RELEASE))
+        await until(site.log("m2").read_text, lambda text: "promoted to a voting member" in text)

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final, Protocol
 
+from orchestra.aio.rpc.channel import TlsFor
 from orchestra.base.errors import (
     AlreadyExists,
     ApiError,
@@ -37,6 +38,7 @@ from orchestra.store.replication.membership import (
     TooManyLearners,
     UnhealthyCluster,
 )
+from orchestra.store.replication.network.releases import release_refusal
 
 RETRY_AFTER_MS: Final = 200
 # How long move_leader() waits until this member knows the new leader.
@@ -102,6 +104,7 @@ class Members:
         election: LeaderElection,
         conditions: Callable[[], Mapping[int, MemberCondition]] = dict,
         connected: Callable[[], frozenset[int]] | None = None,
+        tls: TlsFor | None = None,
     ) -> None:
         """Stores the dependencies.
 
@@ -109,7 +112,9 @@ class Members:
         conditions: returns what is wrong with each unhealthy member, by ID.
         connected: returns the IDs of the members to which this member has a connection. In the response of
         `list_members`, the flag `unreached` marks each other member that is not among them.
+        tls: the settings for asking a joining master for its release. With None, it is not asked.
         """
+        self._tls = tls
         self._connected = connected
         self._member = member
         self._election = election
@@ -149,6 +154,9 @@ class Members:
         if not request.peer_addresses:
             raise BadRequest("the new member has no peer address: set peer_addresses to HOST:PORT")
         self.check_reachable()
+        # A master that does not run yet is refused later, when it opens its streams.
+        if self._tls and (refusal := await release_refusal(request.peer_addresses, self._tls)):
+            raise BadRequest(refusal)
         with _api_errors():
             await self._member.add_member(request.name, tuple(request.peer_addresses), request.learner)
         response = self.list_members()

@@ -198,7 +198,7 @@ class AgentHub:
         # server, which has the signing keys, replaces this default.
         self.token_signer: Callable[[], PodTokenSigner] = lambda: no_token
         self._opener = SessionOpener(
-            objects=objects, informers=informers, nodes=self._nodes, recorder=recorder,
+            objects=objects, informers=informers, nodes=self._nodes, recorder=recorder, liveness=liveness,
             sessions=self._sessions, registration_queue=self.registrations, welcomes=self._welcomes,
             crash_detector=self._crash_detector, sites=self.sites, pod_cidrs=pod_cidrs,
             receipts=self._receipts, image_peers=self.image_peers, drain_notifier=self._drain_notifier,

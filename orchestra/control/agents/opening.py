@@ -14,6 +14,7 @@ from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
+from orchestra.base.versions import is_too_old, too_old_message
 from orchestra.control.agents.delivery.outbox import Outbox
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner
 from orchestra.control.agents.delivery.rounds import Rounds
@@ -30,6 +31,8 @@ from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration import (
+    REFUSED_RETRY_MS,
+    SLOW_RETRY_MS,
     drop_restricted_labels,
     is_node_up_to_date,
     refusal_reason,
@@ -47,6 +50,7 @@ from orchestra.control.agents.reports.volumes import VolumeReportWriter
 from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.nodes.declared_features import (
     DECLARED_FEATURES,
     features_to_start,
@@ -73,6 +77,7 @@ class SessionOpener:
     informers: Informers
     nodes: Informer[core.Node]
     recorder: Recorder
+    liveness: Liveness
     sessions: SessionTable
     registration_queue: RegistrationQueue
     supervisor: Supervisor
@@ -114,6 +119,8 @@ class SessionOpener:
         await CALLER.get().require(CONNECT_AGENT._replace(name=register.name))
         if refused := refusal_reason(register, is_restricted=has_certificate):
             return refused_message(register, refused)
+        if is_too_old(register.node_info.kubeletVersion):
+            return self._too_old(register)
         if redirect := self.welcomes.redirect_to_any_master(register):
             return redirect
         self.crash_detector.agent_registered(
@@ -142,6 +149,13 @@ class SessionOpener:
         )
         return session, register
 
+    def _too_old(self, register: agent.Register) -> agent.MasterMessage:
+        """Returns the refusal for an agent whose release is too old. Its node keeps its pods."""
+        why = too_old_message(f'the agent of node "{register.name}"', register.node_info.kubeletVersion)
+        if self.nodes.get("", register.name) is not None:
+            self.liveness.refused_as_too_old(register.name, why, self.objects.clock.monotonic_ns())
+        return refused_message(register, why, retry_after_ms=SLOW_RETRY_MS)
+
     def _needs_newer_agent(self, features: frozenset[str], pod: core.Pod) -> bool:
         """Whether an agent would start this pod without a feature that it needs. If so, records an Event."""
         if pod.status.HasField("startTime") or pod.metadata.HasField("deletionTimestamp"):
@@ -158,7 +172,8 @@ class SessionOpener:
         node = self.nodes.get("", register.name) if displaced else None
         if node is not None:
             self.recorder.record(node, "Warning", "NodeNameTaken", why)
-        return refused_message(register, why, taken=True, displaced=displaced)
+        retry_after_ms = SLOW_RETRY_MS if displaced else REFUSED_RETRY_MS
+        return refused_message(register, why, retry_after_ms, taken=True, displaced=displaced)
 
     def _new_session(
         self, register: agent.Register, clock: NodeClock, slot: RegistrationSlot, has_certificate: bool

@@ -5,12 +5,12 @@ accepts writes. Otherwise it is "silent", and the leader calls Hello to find out
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from orchestra.pb import coordination
 from orchestra.store.events import Recorder
-from orchestra.store.replication.health import SLOW_DISK, MemberCondition, diagnose_silent_member
+from orchestra.store.replication.health import SLOW_DISK, TOO_OLD, MemberCondition, diagnose_silent_member
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo
 from orchestra.store.replication.network.hello import AskHello
@@ -27,7 +27,11 @@ HEALTHY: Final = "MasterHealthy"
 class MemberHealth:
     """Finds the problems (conditions) of this member and, while it leads, of all other members."""
 
-    def __init__(self, member: Member, ask_hello: AskHello) -> None:
+    def __init__(
+        self, member: Member, ask_hello: AskHello, refusals: Callable[[], Mapping[int, str]]
+    ) -> None:
+        """`refusals` returns why some members are too old, by their ids."""
+        self._refusals = refusals
         self._member = member
         self._ask_hello = ask_hello
         self._own_id = int(member.member_id, 16)
@@ -49,7 +53,13 @@ class MemberHealth:
         active = self._member.active_member_ids() or ()
         # A member may have come back since the last check.
         silent = {id_: condition for id_, condition in self._diagnoses.items() if id_ not in active}
-        return {**self._member.lagging_followers(), **silent, **({self._own_id: own} if own else {})}
+        too_old = {id_: MemberCondition(TOO_OLD, why) for id_, why in self._refusals().items()}
+        return {
+            **self._member.lagging_followers(),
+            **silent,
+            **too_old,
+            **({self._own_id: own} if own else {}),
+        }
 
     async def run(self, recorder: Recorder) -> None:
         """Checks the other members until cancelled, and records events. Only the leader runs it."""

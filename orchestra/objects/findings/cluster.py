@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from orchestra.base.versions import UPGRADE_ADVICE
 from orchestra.objects.findings.finding import Finding, abbreviate_names
 from orchestra.objects.findings.paths import path_findings, send_only_nodes
 from orchestra.objects.network.sites import SITE_LABEL
@@ -17,7 +18,7 @@ from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT, is_out_
 from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL, OLD_FILE_VIEW
 from orchestra.objects.pods.network import OPEN_POD_PORTS, PORTS_CLOSED
 from orchestra.objects.pods.path_faults import PathFaultType, faults_in
-from orchestra.objects.pods.readiness import is_site_cut_off
+from orchestra.objects.pods.readiness import has_too_old_agent, is_site_cut_off
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
@@ -88,7 +89,14 @@ def node_findings(nodes: Sequence[core.Node], absent: Collection[str] | None = N
         yield Finding("the cluster has no node, so no pod runs", remedy, is_fatal=True)
     ready = list(filter(_is_ready, nodes))
     yield from _cut_off_findings(nodes)
-    not_ready = [node.metadata.name for node in nodes if not _is_ready(node) and not is_site_cut_off(node)]
+    if too_old := [node.metadata.name for node in filter(has_too_old_agent, nodes)]:
+        problem = f"{_nodes_are(too_old)} refused, because the agent there is too old for the masters"
+        yield Finding(problem, UPGRADE_ADVICE, is_fatal=len(too_old) == len(nodes), id="node/too-old")
+    not_ready = [
+        node.metadata.name
+        for node in nodes
+        if not (_is_ready(node) or is_site_cut_off(node) or has_too_old_agent(node))
+    ]
     # Nodes that can send but not receive: a ready node reports that it gets their probes, but that its own
     # probes to them get no reply.
     send_only = [name for name in send_only_nodes(ready) if name in not_ready]

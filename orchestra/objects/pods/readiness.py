@@ -12,6 +12,8 @@ NODE_NOT_READY: Final = "NodeNotReady"
 NODE_CUT_OFF: Final = "NodeCutOff"
 # The reason of a Node's Ready condition while no node of its site is connected, and the site keeps its pods.
 SITE_CUT_OFF: Final = "SiteCutOff"
+# The reason of a node's Ready condition while the masters refuse its agent's release.
+AGENT_TOO_OLD: Final = "AgentTooOld"
 # The reasons that a node gives for a container whose exit it has not seen, as after a reboot.
 UNSEEN_EXIT_REASONS: Final = ("Unknown", "ContainerStatusUnknown")
 # The status that the dashboard's overview gives a pod that is ready, but has crashed a moment ago.
@@ -77,6 +79,11 @@ def is_marked_cut_off(pod: core.Pod) -> bool:
 def is_site_cut_off(node: core.Node) -> bool:
     """Whether no node of this node's site is connected, and the masters are waiting for the site's return."""
     return any(c.type == "Ready" and c.reason == SITE_CUT_OFF for c in node.status.conditions)
+
+
+def has_too_old_agent(node: core.Node) -> bool:
+    """Whether the node's agent runs, but the masters refuse its release."""
+    return any(c.type == "Ready" and c.reason == AGENT_TOO_OLD for c in node.status.conditions)
 
 
 def readiness_gate_statuses(pod: core.Pod) -> list[tuple[str, str]]:

@@ -30,6 +30,7 @@ STARTING: Final = "Starting"
 # A master of another cluster, or another member of this one, answers at the member's address.
 OTHER_CLUSTER: Final = "OtherCluster"
 OTHER_MEMBER: Final = "OtherMember"
+TOO_OLD: Final = "TooOld"
 UNREACHABLE: Final = "Unreachable"
 
 

@@ -82,6 +82,7 @@ class Node:
         # The other nodes, and the names of those to which its packets are dropped.
         self.peers: dict[str, Node] = {}
         self.unreached: set[str] = set()
+        self.version = ""
         self.conditions: list[core.NodeCondition] = []
         self.reboot: Callable[[wire.Reboot], None] = lambda order: None
         # Called when a pod changes.
@@ -281,6 +282,8 @@ class Node:
         if self.conditions:
             said.conditions.extend(self.conditions)
             said.node_info.bootID = str(self.lives)
+        if self.version:
+            said.node_info.kubeletVersion = self.version
         said.node_info.architecture = "amd64"
         said.node_info.operatingSystem = "linux"
         return said

@@ -3,6 +3,7 @@
 import pytest
 
 from orchestra.control.controllers.framework import long_leases
+from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from tests.seeds import seeds
@@ -240,3 +241,22 @@ def test_a_site_keeps_its_pods_for_15_minutes(home, moves):
 def test_random_outages(seed):
     outcome = play(seed, OUTAGES)
     assert not outcome.failure, outcome.failure
+
+
+def test_a_node_keeps_its_pods_while_its_agent_is_refused_as_too_old():
+    async def story(world, workloads):
+        node = world.nodes[HOME]
+        before = world.state.get(NODE, "", HOME)
+        await node.stop_agent()
+        node.version = "v1.34.3+orchestra.0.6.0.dev0"
+        node.start_agent()
+        await world.sleep(900.0)
+        stored = world.state.get(NODE, "", HOME)
+        assert stored.status.nodeInfo == before.status.nodeInfo
+        assert [taint.effect for taint in stored.spec.taints] == ["NoSchedule"]
+        assert "n1 is refused" in next(node_findings([stored])).problem
+        workloads.check_intact()
+        await node.lose_power(silently=True)
+        await world.until(has_moved(workloads, "web"), 600.0, 1.0)
+
+    run(story, ("web",))

@@ -31,6 +31,7 @@ from orchestra.pb import identity_v1_pb2 as pb
 from orchestra.security.auth.tokens import token_id
 from orchestra_agent.masters.identity.files import IdentityFiles, JoinState
 from orchestra_agent.masters.identity.join_messages import JoinArguments, JoinExitCode
+from orchestra_agent.masters.session.master_release import refuse_if_too_old
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration, boot_time_ns
 from orchestra_agent.node.damaged_files import SUFFIX, move_aside
@@ -184,6 +185,7 @@ class NodeIdentity:
                     )
                     raise ConnectionRefusedError(advice) from None
                 raise
+            await refuse_if_too_old(channel)
             self._channels[master] = channel, has_tls
             try:
                 yield stub(channel, wire.DESCRIPTOR.services_by_name["Agents"])

@@ -58,8 +58,8 @@ _INSTANCE_CHARS_MAX: Final = 128
 WEBHOOK_BUDGET_SECONDS: Final = 1.0
 # How long a refused agent waits before it registers again.
 REFUSED_RETRY_MS: Final = 1000
-# The wait if another live agent has the node's name. It is longer, as an administrator has to rename one.
-DISPLACED_RETRY_MS: Final = 10_000
+# The wait if an administrator has to act, for example to rename one of two agents.
+SLOW_RETRY_MS: Final = 10_000
 
 
 # Sets a Node's site, and returns whether that has changed the Node.
@@ -331,7 +331,12 @@ def data_directory_id(register: agent.Register) -> str:
 
 
 def refused_message(
-    register: agent.Register, why: str, *, taken: bool = False, displaced: bool = False
+    register: agent.Register,
+    why: str,
+    retry_after_ms: int = REFUSED_RETRY_MS,
+    *,
+    taken: bool = False,
+    displaced: bool = False,
 ) -> agent.MasterMessage:
     """Logs a refusal, and returns the message that refuses the agent, with the time to wait before a retry.
 
@@ -340,8 +345,7 @@ def refused_message(
     other agent is certainly alive, and the refused agent stops its pods.
     """
     log.info("agent refused", node=register.name, why=why)
-    refused = agent.Refused(reason=why, taken=taken, displaced=displaced)
-    refused.retry_after_ms = DISPLACED_RETRY_MS if displaced else REFUSED_RETRY_MS
+    refused = agent.Refused(reason=why, taken=taken, retry_after_ms=retry_after_ms, displaced=displaced)
     return agent.MasterMessage(refused=refused)
 
 

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 
 _log = get_logger("liveness")
 
+# How long after its last call a refused agent's node is lost. It allows for an upgrade of that agent.
+_REFUSED_WAIT_NS = 120 * NS_PER_SECOND
+
 
 @dataclass(frozen=True, slots=True)
 class NodeState:
@@ -43,6 +46,8 @@ class NodeState:
     stops_pods: bool = False
     # Whether it has already stopped those with the long lease.
     has_returned_long_lease: bool = False
+    # Why the agent that keeps calling is refused as too old, or "".
+    refusal: str = ""
 
     def suspect_since_ns(self) -> int | None:
         """Returns the time from which the node is suspected to have failed, or None while it is connected.
@@ -182,6 +187,16 @@ class Liveness:
         previous = self._states.get(node)
         if previous is not None and not previous.connected and previous.instance == instance:
             self._set(replace(previous, restarting_until_ns=now_ns + seconds * NS_PER_SECOND))
+
+    def refused_as_too_old(self, node: str, why: str, now_ns: int) -> None:
+        """Records that a node's agent runs, and so do its pods, although it gets no session.
+
+        The node counts as restarting for as long as that agent keeps calling, so its pods are not replaced.
+        """
+        previous = self._states.get(node)
+        if previous is None or not previous.connected:
+            since_ns = now_ns if previous is None else previous.since_ns
+            self._set(NodeState(node, "", False, since_ns, now_ns, now_ns + _REFUSED_WAIT_NS, refusal=why))
 
     def restart_given_up(self, node: str, instance: str, now_ns: int) -> None:
         """Records that no new agent process is expected any more to replace the disconnected `instance`."""

@@ -182,6 +182,7 @@ class NodeLifecycleReconciler:
             resumed_ns=self._health.resumed_ns,
             is_long_lease_over=self._context.long_leases.is_over(key),
             has_stopped=connection is not None and connection.stops_pods,
+            refusal="" if connection is None else connection.refusal,
             eviction_grace_ns=self._settings.grace_ms * NS_PER_MS,
             disruption=self._health.disruption,
             lease_ns=self._context.lease_ns_of(key, at_ns or 0),

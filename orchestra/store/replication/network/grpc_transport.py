@@ -16,6 +16,7 @@ from orchestra.base.log import get_logger
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.replication.network.messages import PeerMessage
 from orchestra.store.replication.network.peer_link import LinkIdentity, PeerLink, size_of
+from orchestra.store.replication.network.releases import release_refusal
 from orchestra.store.replication.network.server import PeerCallbacks, PeersServer
 from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
 
@@ -141,6 +142,10 @@ class GrpcTransport:
         """Returns the ids of the peers with an open link."""
         return frozenset(peer for peer, link in self._links.items() if link.is_open)
 
+    def refusals(self) -> dict[int, str]:
+        """Returns why some peers are too old for this master, by their ids."""
+        return {peer: link.refusal for peer, link in self._links.items() if link.refusal}
+
     def links(self) -> Collection[PeerLink]:
         """Returns the links to the peers, for their counters."""
         return self._links.values()
@@ -168,7 +173,13 @@ class GrpcTransport:
 
         self._server.serve(
             self._identity,
-            PeerCallbacks(receive, self._duplicate_reason, self._on_stream_opened, self._on_stream_closed),
+            PeerCallbacks(
+                receive,
+                self._duplicate_reason,
+                self._release_refusal,
+                self._on_stream_opened,
+                self._on_stream_closed,
+            ),
         )
         self._sync_links()
 
@@ -223,6 +234,10 @@ class GrpcTransport:
             f"member {peer:x} runs at {link.address}, and another process at {','.join(addresses)} claims to "
             "be the same member: two masters seem to run on copies of one data directory. Stop one of them"
         )
+
+    async def _release_refusal(self, peer: int, addresses: Sequence[str], version: str) -> str | None:
+        link = self._links.get(peer)
+        return await release_refusal((*addresses, *(link.addresses if link else ())), self._tls, version)
 
     def _on_stream_opened(self, peer: int, addresses: Sequence[str]) -> None:
         """Handles a new stream from a peer. If the link to it is down, its announced `addresses` are tried.

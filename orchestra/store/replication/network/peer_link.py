@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from typing import Final
 
+from orchestra import __version__
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc.channel import TlsFor, no_tls, open_channel
 from orchestra.aio.rpc.contract import Call, CallError, Code, Tls
@@ -24,6 +25,7 @@ from orchestra.store.raft.model import AppendRequest, SnapshotChunk
 from orchestra.store.replication.network.busy_notifier import BusyNotifier
 from orchestra.store.replication.network.encoding import encode
 from orchestra.store.replication.network.messages import PeerMessage, Propose
+from orchestra.store.replication.network.releases import release_refusal
 
 log = get_logger("peers")
 
@@ -36,6 +38,8 @@ TO_KEY: Final = "orchestra-to"
 ADDRESSES_KEY: Final = "orchestra-addresses"
 # The caller and the server each send their own incarnation under this key.
 INCARNATION_KEY: Final = "orchestra-life"
+# The caller and the server each send their version of Orchestra under this key, except those of 0.7.0.
+VERSION_KEY: Final = "orchestra-version"
 # Present in the server's initial metadata if it has accepted the stream.
 ACCEPTED_KEY: Final = "orchestra-taken"
 
@@ -108,12 +112,15 @@ class PeerLink:
         self.received_bytes = 0
         # The peer's incarnation at the last connection, or "" if it is unknown.
         self.incarnation = ""
+        # Why the peer was too old when it last answered, or "".
+        self.refusal = ""
         self._metadata = (
             (CLUSTER_KEY, own.cluster),
             (FROM_KEY, f"{own.member:x}"),
             (TO_KEY, f"{peer:x}"),
             (ADDRESSES_KEY, ",".join(own.addresses)),
             (INCARNATION_KEY, own.incarnation),
+            (VERSION_KEY, __version__),
         )
         self._opened = opened
         self._lost = lost
@@ -265,6 +272,10 @@ class PeerLink:
                 # If a master has refused the stream, this raises a CallError with its reason.
                 await call
                 raise EOFError("the server at this address is not a master")
+        refusal = await release_refusal((address,), self._tls, metadata.get(VERSION_KEY, ""))
+        self.refusal = refusal or ""
+        if refusal != "":
+            raise EOFError(refusal or "it does not tell its release")
         self.incarnation = metadata.get(INCARNATION_KEY, "")
         self._endpoint = address, tls
         # Wakes the sender when the stream ends.

@@ -9,9 +9,10 @@ It has three RPCs:
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
+from orchestra import __version__
 from orchestra.aio.rpc.contract import AccessGuard, Context
 from orchestra.aio.rpc.limits import PEER_BYTES_MAX, PEER_KEEPALIVE
 from orchestra.aio.rpc.server import RpcServer, end_call
@@ -27,6 +28,7 @@ from orchestra.store.replication.network.peer_link import (
     FROM_KEY,
     INCARNATION_KEY,
     TO_KEY,
+    VERSION_KEY,
     LinkIdentity,
 )
 from orchestra.store.replication.network.transport import LinkCallback, ReceiveCallback
@@ -42,6 +44,8 @@ class PeerCallbacks:
     receive: ReceiveCallback
     # Called with a caller's member id, addresses and incarnation. Returns a reason to refuse it, or "".
     refusal_reason: Callable[[int, Sequence[str], str], str]
+    # Called with a caller's member id, addresses and version. Returns what `release_refusal` does.
+    release_refusal: Callable[[int, Sequence[str], str], Awaitable[str | None]]
     # Called when a peer has opened a stream, with its id and the addresses at which it can be reached.
     opened: Callable[[int, Sequence[str]], None]
     # Called with a peer's id when its stream has closed, unless the peer has already opened a newer one.
@@ -86,6 +90,11 @@ class PeersServer:
 
     async def Talk(self, requests: AsyncIterator[pb.PeerMessages], context: Context) -> pb.TalkEnd:
         own, callbacks, frm, addresses = self._admit(context)
+        version = str(dict(context.invocation_metadata()).get(VERSION_KEY, ""))
+        refusal = await callbacks.release_refusal(frm, addresses, version)
+        if refusal is None:
+            raise Unavailable("this master cannot reach the caller to learn its release", retry_after_ms=100)
+        self._refuse_if_any(frm, refusal)
         task = asyncio.current_task()
         assert task is not None
         replaced = self._streams.get(frm)
@@ -93,7 +102,9 @@ class PeersServer:
         if replaced is not None:
             # The caller of the earlier stream gets UNAVAILABLE.
             end_call(replaced)
-        await context.send_initial_metadata(((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation)))
+        await context.send_initial_metadata(
+            ((ACCEPTED_KEY, "yes"), (INCARNATION_KEY, own.incarnation), (VERSION_KEY, __version__))
+        )
         callbacks.opened(frm, addresses)
         try:
             async for messages in requests:

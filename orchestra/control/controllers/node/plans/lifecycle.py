@@ -28,7 +28,12 @@ from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.nodes.reboots import is_rebooting
 from orchestra.objects.pods.admission import default_tolerations
 from orchestra.objects.pods.fencing import LEASE_MS, is_fenced, needs_lease, needs_long_lease, safe_after_ns
-from orchestra.objects.pods.readiness import SITE_CUT_OFF, is_marked_cut_off, is_marked_node_lost
+from orchestra.objects.pods.readiness import (
+    AGENT_TOO_OLD,
+    SITE_CUT_OFF,
+    is_marked_cut_off,
+    is_marked_node_lost,
+)
 from orchestra.objects.temporary_replicas import VOLUME_FAILOVER, why_replaceable
 from orchestra.objects.times import format_duration, time_from_ns
 from orchestra.pb import core
@@ -76,7 +81,8 @@ class AgentState(Enum):
     SHUTTING_DOWN = "shutting-down"
     # Not connected since this master started, but its grace period for connecting is not over.
     AWAITED = "awaited"
-    # Disconnected after telling the master that it will restart, and its time to reconnect is not over.
+    # Disconnected after telling the master that it will restart, or refused as too old, and its time to
+    # reconnect is not over.
     RESTARTING = "restarting"
     LOST = "lost"
 
@@ -127,6 +133,8 @@ class NodeObserved:
     is_long_lease_over: bool = False
     # Whether the agent's last message was that it stops together with its pods.
     has_stopped: bool = False
+    # In the state RESTARTING: why the agent is refused as too old, or "".
+    refusal: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,6 +248,9 @@ def _condition(observed: NodeObserved, wall_ns: int) -> core.NodeCondition | Non
     if observed.agent is AgentState.AWAITED:
         return None
     status, reason, message = _CONDITIONS[observed.agent]
+    if observed.agent is AgentState.RESTARTING and observed.refusal:
+        reason = AGENT_TOO_OLD
+        message = observed.refusal
     if observed.cut_off_site and observed.held_until_ns is not None:
         reason = SITE_CUT_OFF
         timeout = format_duration(observed.held_until_ns - observed.lost_at_ns)
