@@ -1,4 +1,4 @@
-"""The API of every released version is part of today's: messages, fields, enum values, methods."""
+"""The last release's API is part of today's, and so is every message that any release may have stored."""
 
 import importlib
 import pkgutil
@@ -14,6 +14,10 @@ from google.protobuf.descriptor_pb2 import (
 )
 
 import orchestra.pb
+from tests.released.versions import LAST_RELEASE, RELEASED
+
+# What the last release has used only with its predecessors.
+REMOVED = {"/orchestra.agent.v1.Agents/Vouch", ".orchestra.access.v1.Revocation.older_masters"}
 
 
 def today() -> Iterator[FileDescriptorProto]:
@@ -68,17 +72,29 @@ def _enum(found: dict[str, str], name: str, enum: EnumDescriptorProto) -> None:
     found.update({f"{name}.{value.name}": str(value.number) for value in enum.value})
 
 
-def test_nothing_is_gone_renumbered_or_retyped(release: Path) -> None:
+def released_files(release: Path) -> list[FileDescriptorProto]:
     released = FileDescriptorSet.FromString((release / "api.binpb").read_bytes())
-    before = facts(file for file in released.file if file.name.startswith("orchestra/"))
-    now = facts(today())
+    return [file for file in released.file if file.name.startswith("orchestra/")]
+
+
+def broken(before: dict[str, str]) -> dict[str, tuple[str, str]]:
     assert len(before) > 1000
-    broken = {name: (said, now.get(name, "gone")) for name, said in before.items() if now.get(name) != said}
-    assert not broken
+    now = facts(today())
+    return {name: (said, now.get(name, "gone")) for name, said in before.items() if now.get(name) != said}
 
 
-def test_the_modules_that_programs_import_are_there(release: Path) -> None:
-    released = FileDescriptorSet.FromString((release / "api.binpb").read_bytes())
-    before = {file.name for file in released.file if file.name.startswith("orchestra/")}
+def test_the_wire_format_of_the_last_release_holds() -> None:
+    assert broken(facts(released_files(RELEASED / LAST_RELEASE))).keys() == REMOVED
+
+
+def test_no_stored_message_is_gone_renumbered_or_retyped(release: Path) -> None:
+    """Any message may be in a store, a log, a backup or on a node's disk, unless it is known not to be."""
+    before = facts(released_files(release))
+    stored = {name: said for name, said in before.items() if name.startswith(".") and name not in REMOVED}
+    assert not broken(stored)
+
+
+def test_the_modules_that_programs_import_are_there() -> None:
+    before = {file.name for file in released_files(RELEASED / LAST_RELEASE)}
     assert before
     assert before <= {file.name for file in today()}

@@ -231,23 +231,14 @@ class AgentsService(LeaderService["AgentHub"]):
 
         return agent.AddressHandoverVerdict(refusal=await hand_over(hub, request))
 
-    @on_leader
-    async def Vouch(self, hub: "AgentHub", request: agent.VouchRequest) -> agent.VouchReceipt:
-        """Records that a node's agent has died while its pods still run.
-
-        The caller is the node's spawner. The leader then waits for the agent to restart, instead of
-        concluding that the whole node has failed.
-        """
-        hub.vouch(request)
-        return agent.VouchReceipt()
-
     @streams_on_leader
     async def Attend(
         self, hub: "AgentHub", request: agent.VouchRequest
     ) -> AsyncGenerator[agent.VouchReceipt, None]:
-        """Like `Vouch`, but the call stays open until the restarted agent connects or the wait times out.
+        """Records that a node's agent has died while its pods still run.
 
-        If the call breaks earlier, the leader learns that the spawner may have died too.
+        The caller is the node's spawner. The call stays open until the restarted agent connects or the wait
+        times out. If it breaks earlier, the leader learns that the spawner may have died too.
         """
         with TrackedCall(self._calls):
             await hub.attend(request)

@@ -296,18 +296,11 @@ class AgentHub:
             return state is not None or self.is_awaiting_new_leader(node)
         return now_ns < min(state.restarting_until_ns or 0, state.since_ns + _BACK_SOON_NS)
 
-    def vouch(self, request: agent.VouchRequest) -> None:
-        """Handles a spawner's Vouch call, which says that the agent has died, but its pods still run."""
-        seconds = clamp_wait_seconds(request.restart_seconds)
-        log.info("agent died, its pods still run", node=request.node, restart_within_s=seconds)
-        now_ns = self.objects.clock.monotonic_ns()
-        self._crash_detector.spawner_vouched(request.node, request.instance, seconds, now_ns)
-
     async def attend(self, request: agent.VouchRequest) -> None:
         """Handles a spawner's Attend call, which says that the pods still run for as long as it is open.
 
-        It returns when a new agent has connected, or after a timeout. Unlike a Vouch call, it lets the leader
-        notice if the spawner dies meanwhile, because the call then breaks.
+        It returns when a new agent has connected, or after a timeout. If the spawner dies meanwhile, the
+        call breaks.
         """
         seconds = clamp_wait_seconds(request.restart_seconds)
         await self._crash_detector.attend(request, seconds, self.objects.clock.monotonic_ns)
@@ -375,7 +368,7 @@ class AgentHub:
     def _close_session(self, session: AgentSession, has_tls: bool) -> None:
         """Cleans up after a session, and decides whether its node counts as lost now or after a wait.
 
-        After a broken stream, the node is lost unless its spawner calls Vouch or Attend within a short time.
+        After a broken stream, the node is lost unless its spawner calls Attend within a short time.
         With `has_tls` that time is longer, because the spawner's call needs a TLS handshake first.
         """
         node = session.node
@@ -399,7 +392,7 @@ class AgentHub:
                 self._crash_detector.expect_reconnect(node, session.instance, now_ns)
             elif session.attended and session.restarting_seconds is None:
                 # The agent announced no restart, so it may have crashed. `attended` means that it promised in
-                # its Register message that its spawner would then call Vouch or Attend.
+                # its Register message that its spawner would then call Attend.
                 self._crash_detector.stream_broke(node, session.instance, now_ns, has_tls=has_tls)
             else:
                 self.liveness.disconnected(node, session.restarting_seconds, now_ns, session.instance)

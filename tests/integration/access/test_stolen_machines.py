@@ -65,7 +65,7 @@ async def test_a_node_speaks_only_for_itself(master):
     _, answer = await session(master, stolen, "n1", labels={"node-restriction.kubernetes.io/vault": "yes"})
     assert "cannot give itself the label" in answer.refused.reason
     for call in (
-        master.stub(agent, "Agents", stolen).Vouch(agent.VouchRequest(node="n2")),
+        master.stub(agent, "Agents", stolen).Attend(agent.VouchRequest(node="n2")),
         master.stub(identity, "Identity", stolen).Join(identity.JoinRequest(name="n2")),
         master.stub(raft, "Peers", stolen, master.peer).Hello(raft.HelloRequest()),
     ):

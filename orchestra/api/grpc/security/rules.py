@@ -238,7 +238,7 @@ _SERVICES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         # Session's handler checks the name of the node that registers. The Push calls must present a random
         # ID that was sent only to that node.
         **dict.fromkeys(("Session", "PushLog", "PushStream", "PushUsage"), requires_right(CONNECT_AGENT)),
-        **dict.fromkeys(("Vouch", "Attend"), _named_rule(CONNECT_AGENT, "node")),
+        "Attend": _named_rule(CONNECT_AGENT, "node"),
         "FindImage": requires_right(CONNECT_AGENT),
         # The handler checks that the pod is on that node, and the rights of the pod's deployers.
         "QueryContainers": _named_rule(CONNECT_AGENT, "node"),

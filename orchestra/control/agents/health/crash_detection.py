@@ -1,8 +1,7 @@
 """Distinguishes a crashed agent, whose pods still run, from a lost machine.
 
 When the agent dies, the spawner calls the master within moments to *vouch* for the pods: it confirms that
-they still run. It uses either the unary call Vouch, or the call Attend, which stays open until the next agent
-has connected.
+they still run. That call, Attend, stays open until the next agent has connected.
 
 An agent that ends its session on purpose sends the message Goodbye. When a stream breaks, the node stays
 Ready for a short time, so that healthy pods keep their traffic. Only if no spawner calls and no agent returns
