@@ -37,6 +37,10 @@ async def start_alone(site: Site, name: str, *words: str, code: Path = ROOT) -> 
     )  # fmt: skip
 
 
+async def join_string(site: Site, code: Path) -> str:
+    return (await site.until_done("token", "create", "--role", "master", "-s", FIRST, code=code)).strip()
+
+
 async def test_an_agent_and_a_master_refuse_each_other(tmp_path: Path) -> None:
     old = old_code(TOO_OLD)
     async with Site(tmp_path) as site:
@@ -68,6 +72,7 @@ async def test_an_agent_and_a_master_refuse_each_other(tmp_path: Path) -> None:
             await reset_agent(site, "n2")
 
 
+@pytest.mark.exhaustive
 async def test_masters_refuse_each_other_until_all_are_new(tmp_path: Path) -> None:
     old = old_code(TOO_OLD)
     async with Site(tmp_path) as site:
@@ -84,17 +89,15 @@ async def test_masters_refuse_each_other_until_all_are_new(tmp_path: Path) -> No
         await site.stop("m2")
         await start_master(site, "m2")
         await site.until_done("get", "configmap/before", "-s", FIRST)
-        await until(lambda: site.run("member", "list", "-s", FIRST), lambda ran: UPGRADE_ADVICE in str(ran))
+        await until(lambda: site.run("member", "list", "-s", FIRST), lambda ran: "TooOld" in ran[1])
 
 
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("is_joiner_old", [False, True])
+@pytest.mark.parametrize("is_joiner_old", [pytest.param(False, marks=pytest.mark.exhaustive), True])
 async def test_a_master_does_not_join_across_the_gap(tmp_path: Path, is_joiner_old: bool) -> None:
     first, joiner = (ROOT, old_code(TOO_OLD)) if is_joiner_old else (old_code(TOO_OLD), ROOT)
     async with Site(tmp_path) as site:
         await start_alone(site, "m1", code=first)
-        await site.until_done("get", "namespaces", "-s", FIRST, code=first)
-        await start_alone(site, "m2", "--join", FIRST, code=joiner)
+        await start_alone(site, "m2", "--join", await join_string(site, first), code=joiner)
         await until_refusal_is_logged(site, "m2")
         assert "m2" not in await site.printed("member", "list", "-s", FIRST, code=first)
 
@@ -103,6 +106,5 @@ async def test_a_master_does_not_join_across_the_gap(tmp_path: Path, is_joiner_o
 async def test_a_master_of_the_last_release_joins(tmp_path: Path) -> None:
     async with Site(tmp_path) as site:
         await start_alone(site, "m1")
-        await site.until_done("get", "namespaces", "-s", FIRST)
-        await start_alone(site, "m2", "--join", FIRST, code=old_code(LAST_RELEASE))
+        await start_alone(site, "m2", "--join", await join_string(site, ROOT), code=old_code(LAST_RELEASE))
         await until(site.log("m2").read_text, lambda text: "promoted to a voting member" in text)
