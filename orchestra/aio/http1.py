@@ -37,7 +37,8 @@ class Connection(h11.Connection):
         self._has_ended = not data
 
     def next_event(self) -> h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]:
-        while (event := super().next_event()) is h11.NEED_DATA and (self._withheld or self._has_ended):
+        event = super().next_event()
+        while event is h11.NEED_DATA and (self._withheld or self._has_ended):
             unparsed = super().trailing_data[0][-_GAP_BYTES - 1 :]
             if _LONG_GAP.match(unparsed):
                 raise h11.RemoteProtocolError("a header begins with too much white space")
@@ -46,6 +47,7 @@ class Connection(h11.Connection):
             # With nothing withheld, this tells h11 of the end of the stream.
             super().receive_data(self._withheld[:size])
             self._withheld = self._withheld[size:]
+            event = super().next_event()
         return event
 
     @property
@@ -141,7 +143,7 @@ class ServerConnection:
     def _send_head(
         self, kind: type[h11.Response | h11.InformationalResponse], status: int, headers: Mapping[str, str]
     ) -> bytes:
-        fields = [(name, value.encode()) for name, value in headers.items()]
+        fields = [(name.encode(), value.encode()) for name, value in headers.items()]
         return self._http.send(kind(status_code=status, reason=HTTPStatus(status).phrase, headers=fields))
 
 
@@ -164,7 +166,10 @@ async def _read_head(http: Connection, read: Read, bytes_max: int) -> h11.Reques
     """Skips informational responses, which count towards `bytes_max`. Raises: BadHead, NoHead, OSError."""
     received = len(http.trailing_data[0])
     try:
-        while not isinstance(event := http.next_event(), h11.Request | h11.Response):
+        while True:
+            event = http.next_event()
+            if isinstance(event, h11.Request | h11.Response):
+                return event
             if event is not h11.NEED_DATA:
                 continue
             if received >= bytes_max:
@@ -177,4 +182,3 @@ async def _read_head(http: Connection, read: Read, bytes_max: int) -> h11.Reques
             http.receive_data(data)
     except h11.RemoteProtocolError as error:
         raise BadHead(f"not valid HTTP/1.1: {error!s:.200}") from None
-    return event

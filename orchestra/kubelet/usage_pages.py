@@ -10,7 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from orchestra.aio.prometheus import Kind, Metrics, Series
+from orchestra.aio.prometheus import Metrics
+from orchestra.aio.prometheus.families import Kind, Series
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.times import format_seconds, format_time
 from orchestra.pb import core

@@ -1,6 +1,6 @@
 """Generates the reference page of the Prometheus metrics of masters and agents.
 
-The product declares no metrics. It calls `gauge`, `counter` or `histogram` of `aio/prometheus.py` during a
+The product declares no metrics. It calls `gauge`, `counter` or `histogram` of `aio/prometheus` during a
 scrape, many of them only in rare states. So this module finds those calls in the syntax trees, and evaluates
 their names, help texts and label names. It fails if it cannot, so that no metric is left out silently.
 
@@ -95,7 +95,7 @@ _SECTIONS: Final = {
     "agents/orchestra_agent/network/component_metrics/rules_meter.py": _RULES,
     "agents/orchestra_agent/network/component_metrics/dns_meter.py": _DNS,
     "agents/": _AGENTS,
-    "orchestra/aio/prometheus.py": _BOTH,
+    "orchestra/aio/prometheus/": _BOTH,
     "orchestra/api/rest/healthz.py": _HEALTH,
     "orchestra/": _MASTERS,
 }
@@ -118,7 +118,7 @@ def metrics_page() -> str:
     """Returns the page. Raises: IncompleteSource."""
     sections: dict[str, list[Metric]] = defaultdict(list)
     for path, text in product_sources().items():
-        if "orchestra.aio.prometheus" in text or path == "orchestra/aio/prometheus.py":
+        if "orchestra.aio.prometheus" in text:
             section = next(name for prefix, name in _SECTIONS.items() if path.startswith(prefix))
             sections[section] += metrics_in(path, text)
     process = Metrics()
@@ -138,7 +138,7 @@ def metrics_page() -> str:
             *([_CADVISOR_LABELS] if name == "cadvisor" else []),
             _table(_scraped(text)),
         ]
-    return page("Metrics", "the calls of orchestra/aio/prometheus.py", blocks)
+    return page("Metrics", "the calls of orchestra/aio/prometheus", blocks)
 
 
 def _table(metrics: Iterable[Metric]) -> str:

@@ -87,7 +87,7 @@ class Record(NamedTuple):
 
     @property
     def type(self) -> int:
-        return self.data.rdtype
+        return int(self.data.rdtype)
 
 
 class DnsAnswer(NamedTuple):
@@ -122,7 +122,7 @@ class Header(NamedTuple):
     additional: int
 
     @property
-    def opcode(self) -> int:
+    def opcode(self) -> dns.opcode.Opcode:
         return dns.opcode.from_flags(self.flags)
 
 
@@ -265,7 +265,7 @@ def encode_reply(query: Message, answer: DnsAnswer, limit: int) -> bytes:
 
     A truncated reply still has the records that fit, for the sake of clients without TCP.
     """
-    code_flags, edns_flags = dns.rcode.to_flags(answer.code)
+    code_flags, edns_flags = dns.rcode.to_flags(Rcode(answer.code))
     flags = _reply_flags(query.header) | code_flags | (AA if answer.authoritative else 0)
     renderer = Renderer(query.header.id, flags, limit)
     renderer.compress = _Offsets()
@@ -297,4 +297,4 @@ def _reply_flags(query: Header) -> int:
 
 def _finish(renderer: Renderer) -> bytes:
     renderer.write_header()
-    return renderer.get_wire()
+    return bytes(renderer.get_wire())

@@ -70,7 +70,7 @@ def parse_target(target: str) -> tuple[str, Query]:
 
 
 def parse_request(head: "RequestHead") -> Request:
-    """Raises: BadRequest."""
+    """Extracts what the APIs need from a request's head. Raises: BadRequest."""
     scheme, _, token = head.headers.get("authorization", "").partition(" ")
     return Request(
         head.method,

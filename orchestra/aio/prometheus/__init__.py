@@ -6,21 +6,19 @@ no global registry, and prometheus-client, which encodes them, is not imported b
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from itertools import accumulate, groupby
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from itertools import accumulate
+from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.aio.prometheus.families import Family, Kind, Series
 from orchestra.aio.rpc.channel import check_address
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.base.steps import batches
 from orchestra.base.versions import KUBERNETES_VERSION, REPORTED_VERSION
 
 if TYPE_CHECKING:
-    from prometheus_client import Metric
-
     from orchestra.aio.http1 import RequestHead, ServerConnection
 
 log = get_logger("metrics")
@@ -30,25 +28,6 @@ _REQUEST_BYTES_MAX = 16 << 10
 _REQUEST_TIMEOUT_SECONDS = 5.0
 _RESPONSE_TIMEOUT_SECONDS = 10.0
 _SCRAPES_MAX = 8
-# How many series are encoded in one step. For histograms, that takes a few milliseconds.
-_SERIES_PER_STEP = 20
-
-
-Kind = Literal["gauge", "counter", "histogram"]
-
-
-class Series(NamedTuple):
-    labels: Mapping[str, str]
-    # For a histogram, the sum of the observed values.
-    value: float
-    # A histogram's upper bounds, each with its cumulative count.
-    buckets: Sequence[tuple[str, float]] = ()
-
-
-class Family(NamedTuple):
-    kind: Kind
-    help: str
-    series: list[Series]
 
 
 class Metrics:
@@ -98,58 +77,20 @@ class Metrics:
 
     def text(self) -> str:
         """Returns the text format. It blocks, unlike `encode`."""
-        return b"".join(self._pieces()).decode()
+        from orchestra.aio.prometheus.encoding import encode_in_pieces
+
+        return b"".join(encode_in_pieces(self.families, self._timestamp, self._has_process_metrics)).decode()
 
     async def encode(self) -> bytes:
         """Returns the text format, and yields to the event loop meanwhile."""
-        await import_in_thread("prometheus_client.core")
+        await import_in_thread("orchestra.aio.prometheus.encoding")
+        from orchestra.aio.prometheus.encoding import encode_in_pieces
+
         pieces = []
-        for piece in self._pieces():
+        for piece in encode_in_pieces(self.families, self._timestamp, self._has_process_metrics):
             pieces.append(piece)
             await yield_if_due(for_response=True)
         return b"".join(pieces)
-
-    def _pieces(self) -> Iterator[bytes]:
-        from prometheus_client import ProcessCollector, generate_latest
-
-        for name, family in self.families.items():
-            # One of the library's families has the same label names in all its series.
-            runs = groupby(family.series, key=lambda series: series.labels.keys())
-            parts = (part for _, run in runs for part in batches(run, _SERIES_PER_STEP))
-            for index, part in enumerate(parts):
-                text = generate_latest(_Part(name, family._replace(series=part), self._timestamp))
-                help_line, type_line, samples = text.split(b"\n", 2)
-                if index == 0:
-                    # `_Part` passes a counter off as a gauge.
-                    type_line = type_line.rpartition(b" ")[0] + b" " + family.kind.encode()
-                    yield help_line + b"\n" + type_line + b"\n"
-                yield samples
-        if self._has_process_metrics:
-            yield generate_latest(ProcessCollector(registry=None))
-
-
-class _Part(NamedTuple):
-    """A collector for prometheus-client, with some series of one family."""
-
-    name: str
-    family: Family
-    timestamp: float | None
-
-    def collect(self) -> "list[Metric]":
-        from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily
-
-        kind, help_, series = self.family
-        label_names = list(series[0].labels)
-        if kind == "histogram":
-            histograms = HistogramMetricFamily(self.name, help_, labels=label_names)
-            for labels, total, buckets in series:
-                histograms.add_metric([labels[key] for key in label_names], buckets, total, self.timestamp)
-            return [histograms]
-        # Counters too, because the library would append `_total` to names such as `kubelet_evictions`.
-        gauges = GaugeMetricFamily(self.name, help_, labels=label_names)
-        for labels, value, _ in series:
-            gauges.add_metric([labels[key] for key in label_names], value, self.timestamp)
-        return [gauges]
 
 
 def process_start_seconds() -> float:
