@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from orchestra.aio.loading import import_in_thread
-from orchestra.base.errors import DeadlineExceeded, Unavailable
+from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
@@ -48,7 +48,7 @@ class StoreMigrator:
         self._store = GuardedStore(objects.store)
         self._masters_not_ready = masters_not_ready
         self._choose_ranges = choose_ranges
-        self._awaited_masters: Sequence[str] = ()
+        self._why_postponed = ""
 
     async def run(self) -> None:
         """Returns once the store has this version's format. Raises: OrchestraError."""
@@ -57,7 +57,6 @@ class StoreMigrator:
                 if await self._attempt():
                     break
             except (Unavailable, DeadlineExceeded) as error:
-                # This includes that another master has finished a migration first.
                 log.debug("cannot migrate the store yet", why=error)
             await asyncio.sleep(_RETRY_SECONDS if self._barrier.reason else _POLL_SECONDS)
         self._barrier.lift()
@@ -77,26 +76,31 @@ class StoreMigrator:
             await self._store.commit([is_unset], [put_format(STORE_FORMAT)])
             return await self._format() == STORE_FORMAT
         if masters := await self._masters_not_ready():
-            await self._wait_for(masters)
+            why = f"the store is migrated once these masters run this version: {', '.join(masters)}"
+            await self._postpone(f"{why}. Start or upgrade them, or remove those that are gone")
             return False
         await import_in_thread("orchestra.migrations.store.runner")
         from orchestra.migrations.store.runner import migrate
 
-        await migrate(self._objects, self._choose_ranges)
+        try:
+            await migrate(self._objects, self._choose_ranges)
+        except ApiError as error:
+            # Another master may have been first. Or the store is full, and users have to delete objects.
+            await self._postpone(f"the store is not migrated yet: {error}")
+            return False
         return True
 
-    async def _wait_for(self, masters: Sequence[str]) -> None:
-        """Decides whether this master serves while the migrations wait for other masters."""
-        if masters == self._awaited_masters:
+    async def _postpone(self, why: str) -> None:
+        """Decides whether this master serves while the migrations cannot run."""
+        if why == self._why_postponed:
             return
-        why = f"the store is migrated once these masters run this version: {', '.join(masters)}"
         if not self._barrier.reason or await self._has_last_release_served():
             self._barrier.lift()
             log.info(why)
         else:
-            self._barrier.reason = f"{why}. Start them, or remove those that are gone"
-            log.warning(f"nothing is written or scheduled yet: {self._barrier.reason}")
-        self._awaited_masters = masters
+            self._barrier.reason = why
+            log.warning(f"nothing is written or scheduled yet: {why}")
+        self._why_postponed = why
 
     async def _has_last_release_served(self) -> bool:
         """Whether a master of 0.7.0 has run on the store. It stores no format, but an exposure policy."""

@@ -8,12 +8,16 @@ import pytest
 from orchestra.base.errors import NewerFormat, OrchestraError, Unavailable
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.objects.exposure.policy import NEW_POLICY
-from orchestra.store.mvcc.model import Put, Txn
+from orchestra.objects.kinds import SECRET
+from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
+from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, format_of, put_format
 from orchestra.store.objects.guarded_store import WriteBarrier
 from tests.memory_store import MemoryStore
 from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, contents, objects_of, put
 from tests.unit.store import samples
+
+FULL = AlarmMember(1, AlarmType.NOSPACE)
 
 
 @contextlib.asynccontextmanager
@@ -67,11 +71,33 @@ async def test_an_older_store_is_not_written_until_all_masters_are_new():
         assert await contents(store) == before
 
 
-async def test_a_store_of_the_last_release_is_served_but_not_migrated_beside_it():
+async def store_of_last_release():
     store = await old_store()
     cidr = samples.default_cidr()
     cidr.metadata.annotations.update(NEW_POLICY)
     await put(store, cidr)
+    return store
+
+
+async def test_a_full_store_of_the_last_release_can_be_emptied_before_its_migration():
+    store = await store_of_last_release()
+    await store.alarm(AlarmActivate(FULL))
+    async with master(store, []) as objects:
+        await objects.delete(SECRET, "default", "token")
+        await store.alarm(AlarmDeactivate(FULL))
+
+
+async def test_clients_learn_why_an_older_store_cannot_be_migrated():
+    store = await old_store()
+    await store.alarm(AlarmActivate(FULL))
+    async with master(store, []) as objects:
+        with pytest.raises(Unavailable, match="not migrated yet: the store is full"):
+            await objects.create(samples.pod("new"))
+        await store.alarm(AlarmDeactivate(FULL))
+
+
+async def test_a_store_of_the_last_release_is_served_but_not_migrated_beside_it():
+    store = await store_of_last_release()
     before = await contents(store)
     async with master(store, ["m3"]) as objects:
         assert await contents(store) == before
