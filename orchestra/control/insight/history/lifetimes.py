@@ -48,7 +48,13 @@ class Lifetimes:
         if not entry.subject.namespace:
             return True
         creation = await self._creation(entry.subject.namespace)
-        return creation is not None and entry.revision >= creation.revision
+        if creation is None:
+            return False
+        if entry.revision:
+            return entry.revision >= creation.revision
+        # A log of 0.5.0 has no revisions, so compare times. creationTimestamp is rounded down to a second, so
+        # an entry from that same second could still be from the deleted namespace.
+        return entry.time >= creation.time + 1
 
     async def samples(self, series: UsageSeries | None, namespace: str, since: float, until: float) -> bytes:
         """Returns the packed samples of a time span, without those of an earlier namespace of this name."""
