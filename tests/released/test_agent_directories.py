@@ -24,7 +24,6 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import state
 from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES
-from orchestra_agent.volumes.copier.home import VolumeHome
 from tests.released.conftest import unpack
 from tests.released.site import ROOT, Site
 from tests.released.versions import RELEASED, VERSIONS, old_code
@@ -34,9 +33,7 @@ from tests.waiting import until
 # The system calls by which a migration changes the disk. `open` may create or truncate a file.
 WRITES = {os.open, os.write, os.fsync, os.fdatasync, os.rename, os.replace, os.mkdir, os.unlink, os.utime}
 # What the migrations may change.
-CONVERTED = re.compile(
-    r"format-\d+|kept/configs|identity/secrets.key|images/layers/\w+/facts.json|volumes/[^/]+/(backup|trash)/.*"
-)
+CONVERTED = re.compile(r"format-\d+|kept/configs|identity/secrets.key|images/layers/\w+/facts.json")
 # An import may write bytecode, which would count among a migration's writes.
 for _module in (*(f"migrations.node.{name}" for name in MIGRATIONS), "security.pki.encryption"):
     importlib.import_module(f"orchestra.{_module}")
@@ -103,10 +100,6 @@ def check_opens_whole(node: Path, original: Path) -> None:
         assert read_layer(folder).size_bytes > 0
     for folder in node.glob("images/records/*"):
         assert LocalImageRecord(folder).names
-    for home in node.glob("volumes/*"):
-        # Each backup begins like this.
-        with VolumeHome(home).locked():
-            assert not any((home / name).exists() for name in ("backup/data", "backup/hashes", "trash"))
 
 
 def test_a_directory_opens_whole(node: Path, tmp_path: Path) -> None:

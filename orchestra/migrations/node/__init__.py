@@ -18,7 +18,7 @@ from orchestra.store.persistence.disk import SystemDisk
 
 # Each of these modules has the function `migrate(data_dir)`, whose writes are durable when it returns. It
 # syncs its folders even if it finds nothing to do, because a killed run may have renamed a file there.
-MIGRATIONS: Final = ("m001_encrypted_secrets", "m002_layer_metadata", "m003_backup_copies")
+MIGRATIONS: Final = ("m001_encrypted_secrets", "m002_layer_metadata")
 FORMAT: Final = len(MIGRATIONS)
 # A directory without any of these folders has no agent's data, though an installer may have put files there.
 _DATA_FOLDERS: Final = ("kept", "images", "volumes")

@@ -58,7 +58,6 @@ class VolumeHome:
         self.disk_budget = DiskBudget(path, thresholds)
         self.draft = path / "draft"
         self._next_copy = path / "next-copy"
-        self._trash = path / "trash"
         self._task_file = path / "installed"
         self.mount_point = path / MOUNT_FOLDER
 
@@ -66,7 +65,7 @@ class VolumeHome:
     def locked(self) -> Iterator[None]:
         """Locks the directory for a `with` block. It waits if an earlier copier process is still exiting.
 
-        It first finishes what that process has left: it deletes `trash`, and renames `next-copy` to `copy`.
+        If that process has left a `next-copy`, this first renames it to `copy`.
         """
         with opened(self._path, os.O_RDONLY | os.O_DIRECTORY) as fd:
             deadline = time.monotonic() + _LOCK_TIMEOUT_S
@@ -76,7 +75,6 @@ class VolumeHome:
                         f"another copy uses {self._path}: do two nodes share this directory?"
                     )
                 time.sleep(0.02)
-            remove_tree(self._trash)
             self._promote_next_copy()
             yield
 
@@ -225,17 +223,18 @@ class VolumeHome:
             self._remove(self._path / STAGING_FOLDER)
 
     def _remove(self, path: Path) -> None:
-        remove_tree(self._trash)
+        trash = self._path / "trash"
+        remove_tree(trash)
         if path.exists():
             if mounted := mounts_below(path.resolve()):
                 point = mountinfo.printable(mounted[0])
                 raise OrchestraError(f"{path} is not removed while something is mounted at {point}")
             self.hashes(path).unlink(missing_ok=True)
             self._excludes_file(path).unlink(missing_ok=True)
-            self._rename(path, self._trash)
-            remove_tree(self._trash)
-        if self._trash.exists():
-            raise OrchestraError(f"not all of {self._trash} can be removed")
+            self._rename(path, trash)
+            remove_tree(trash)
+        if trash.exists():
+            raise OrchestraError(f"not all of {trash} can be removed")
 
     def _rename(self, old: Path, new: Path) -> None:
         new.parent.mkdir(mode=0o700, exist_ok=True)

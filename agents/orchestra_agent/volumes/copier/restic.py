@@ -35,6 +35,7 @@ from orchestra.base.restic.packs import Packs, open_key
 from orchestra.base.restic.running import Restic, ResticFailed
 from orchestra.base.restic.snapshot_files import SnapshotFiles
 from orchestra.base.system.disk_space import DiskBudget
+from orchestra.migrations.node.backup_copies import discard_volume_copy
 from orchestra.pb.copies_v1_pb2 import CopyResult
 from orchestra.pb.restic_v1_pb2 import Progress, ResticTask, RestRequest, RestResponse
 from orchestra_agent.node.tree_removal import remove_tree
@@ -364,4 +365,5 @@ def _restic_in(work: Path, link: _Link) -> Iterator[Restic]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise OrchestraError("another copy uses the volume, for a backup or a restore") from None
+        discard_volume_copy(work, remove_tree)
         yield Restic(program, link.send, work / _CACHE_FOLDER, work, lock, check=link.check)

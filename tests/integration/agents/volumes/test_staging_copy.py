@@ -18,7 +18,9 @@ from orchestra_agent.volumes.copier.verbs import run_command
 from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
 from orchestra_agent.volumes.mirrors.drbd import Resource
 from orchestra_agent.volumes.mirrors.mounter import Mounter
+from tests.integration.agents.volumes.repositories import Repository
 from tests.integration.backups.restic_clusters import remove_restic
+from tests.needs import needs
 from tests.waiting import until
 
 
@@ -51,6 +53,16 @@ def test_other_versions_are_ignored_and_the_tested_one_is_fetched_on_first_need(
     # The checkout has the locked package.
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     assert locating.require_restic("it") == f"{tmp_path}/cache/orchestra/restic/bin/restic"
+
+
+@needs("restic")
+def test_a_backup_discards_the_full_copy_that_an_older_release_has_kept(tmp_path):
+    home = tmp_path / "home"
+    for name in ("data/rows", "backup/data/rows", "backup/hashes"):
+        (home / name).parent.mkdir(parents=True, exist_ok=True)
+        (home / name).write_text(name)
+    Repository(tmp_path / "repository").back_up(home)
+    assert [path for path in home.rglob("*") if path.name in ("rows", "hashes")] == [home / "data/rows"]
 
 
 @pytest.fixture
