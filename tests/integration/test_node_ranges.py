@@ -64,7 +64,7 @@ async def test_the_snapshot_has_the_ranges(master: Master, join: Join) -> None:
 
 async def test_only_a_change_of_content_is_sent(master: Master, join: Join) -> None:
     node = await join("n1")
-    sequence = node.sequence
+    earlier = len(node.received)
     for reason in ("Routes", "Mixed"):
         condition = core.NodeCondition(type=POD_NETWORK, status="True", reason=reason, message="same")
         with master.objects.watch(NODE, revision=master.store.revision) as watch:
@@ -72,7 +72,7 @@ async def test_only_a_change_of_content_is_sent(master: Master, join: Join) -> N
             assert (await anext(watch)).events[0].obj.status.conditions == [condition]
     await master.objects.mutate(NODE, "", "n1", lambda live: live.metadata.labels.update({ZONE_LABEL: "a"}))
     await node.until(lambda: node.networks["n1"].zone == "a")
-    assert node.sequence == sequence + 1
+    assert sum(each.HasField("orders") for each in node.received[earlier:]) == 1
 
 
 async def test_a_freed_range_is_reused_last_or_by_its_node(master: Master, join: Join) -> None:

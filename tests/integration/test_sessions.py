@@ -200,7 +200,7 @@ async def test_configs_come_before_the_pods_that_refer_to_them(master: Master) -
     async with agent_of(master.address) as one:
         await joined(master, one)
         kinds = [order.object.WhichOneof("object") for order in orders_of(one)]
-        assert kinds == ["config_map"] * 5 + ["pod"] * 5
+        assert kinds == ["node_resources"] + ["config_map"] * 5 + ["pod"] * 5
 
 
 def orders_of(one: ScriptedAgent) -> list[agent.Order]:
