@@ -4,6 +4,7 @@ import unicodedata
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache, lru_cache
 from typing import Final, NamedTuple, TypeAlias
@@ -42,7 +43,9 @@ class CharacterGroup(NamedTuple):
         return any(bisect_right(self.bounds, ord(each)) % 2 for each in characters) != self.is_negated
 
 
-class Consume(NamedTuple):
+# It is compared by identity, so that the cache of `_accepts` never compares thousands of ranges.
+@dataclass(frozen=True, slots=True, eq=False)
+class Consume:
     """Takes one character that is in any of the groups, or with `is_negated` in none."""
 
     groups: frozenset[CharacterGroup]
@@ -168,6 +171,8 @@ def search(
                 break
             instruction = program[index]
             if isinstance(instruction, Consume):
+                # Each further group takes about as long as an instruction.
+                steps += len(instruction.groups) - 1
                 if character and _accepts(instruction, character):
                     paths.append((index + 1, path_start, marks))
             elif isinstance(instruction, Jump):

@@ -110,3 +110,13 @@ def test_a_slow_search_ends_with_the_budget(expression: str) -> None:
     program = cel.Environment({"text": cel.STRING}).compile(expression)
     with without_re2(), pytest.raises(cel.OutOfBudget):
         program.evaluate({"text": "a" * 1000}, cel.CostBudget(cel.QUICK_COST))
+
+
+def test_a_class_is_charged_for_each_of_its_categories() -> None:
+    def steps_of(pattern: str) -> int:
+        spent: list[int] = []
+        with without_re2():
+            assert not compile_pattern(pattern).search("a" * 100, spent.append)
+        return sum(spent)
+
+    assert steps_of(r"[\pC\pM\pN\pP\pS\pZ]") > 3 * steps_of(r"[\pN]")
