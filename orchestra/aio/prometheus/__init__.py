@@ -1,7 +1,7 @@
 """Collects the metrics of a master or an agent, and serves them to Prometheus.
 
-The code that a metric describes keeps plain numbers, and adds them to the `Metrics` of each scrape. So there is
-no global registry, and prometheus-client, which encodes them, is not imported before the first scrape.
+The code that a metric describes keeps plain numbers, and adds them to the `Metrics` of each scrape. So there
+is no global registry, and prometheus-client, which encodes them, is not imported before the first scrape.
 """
 
 import asyncio
