@@ -55,12 +55,12 @@ def _ascii_only(parse: Callable[[str], Any]) -> Callable[[str], Any]:
 def encoder(*, sort_keys: bool = False, **options: Any) -> Callable[[Any], str]:
     """Returns a function that writes compact JSON. The options are those of `json.JSONEncoder`."""
     c_encoder = json.JSONEncoder(separators=(",", ":"), sort_keys=sort_keys, **options)
-    # Its `iterencode` runs Python code. It does not sort, because sorting many keys is one long C call.
-    python_encoder = json.JSONEncoder(separators=(",", ":"), **options)
 
     def encode(value: Any) -> str:
         if _is_on_event_loop() or not _has_many_values(value):
             return c_encoder.encode(value)
+        # Its `iterencode` runs Python code. It does not sort, because sorting many keys is one long C call.
+        python_encoder = json.JSONEncoder(separators=(",", ":"), **options)
         return "".join(python_encoder.iterencode(_with_sorted_keys(value) if sort_keys else value))
 
     return encode

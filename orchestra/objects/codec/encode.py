@@ -13,11 +13,11 @@ from typing import Any, Literal, TypeAlias
 
 from google.protobuf.message import Message
 
-from orchestra.base import large_json
-from orchestra.base.memo import Memo, RecursiveMemo
+from orchestra.base.memo import RecursiveMemo
 from orchestra.objects import intstr
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.codec.json_schema import schema_to_json
+from orchestra.objects.codec.parts import cached_part, embedded_text, joined_text
 from orchestra.objects.codec.schema import Field, Schema, Shape, schema_of
 from orchestra.objects.quantity import canonical
 from orchestra.objects.times import format_duration, format_micros, format_seconds, is_unset
@@ -29,12 +29,16 @@ _Convert: TypeAlias = Callable[[Any], Any] | None
 # - "set": the fields that are set in the message.
 # - "required": those, and also the unset fields that Kubernetes' OpenAPI schema requires.
 # - "served": exactly the fields that kube-apiserver would write.
-_Mode: TypeAlias = Literal["set", "required", "served"]
+# - "text": the same, but most nested messages are cached `parts`.
+_Mode: TypeAlias = Literal["set", "required", "served", "text"]
+_SERVED_MODES = ("served", "text")
 # A StatefulSet's field. Unlike other nested objects, Kubernetes writes its items with apiVersion and kind.
 _FIELD_WITH_TYPE_META = "volumeClaimTemplates"
-# Serializes a JSON value to text without spaces, as the API sends it. Unlike `json.dumps`, it does not hold
-# the GIL for a whole large document when it is called in a worker thread.
-compact = large_json.encoder(ensure_ascii=False, check_circular=False)
+# The fields whose text is not worth caching, since it differs between the pods of a workload. Containers and
+# volumes have the random name of the token's volume. Metadata may have a Secret's last applied manifest.
+_UNSHARED_FIELDS = frozenset(
+    ("metadata", "spec", "status", "containers", "containerStatuses", "volumes", "volumeMounts")
+)
 
 
 class _Encoder:
@@ -109,33 +113,12 @@ def served_json(obj: Message) -> dict[str, Any]:
 def served_text(message_type: type[Message], encoded: bytes) -> bytes:
     """Returns served_json() of an encoded message, as compact JSON on one line. Raises: DecodeError."""
     obj: Any = message_type.FromString(encoded)
-    if schema_of(message_type).is_custom:
+    schema = schema_of(message_type)
+    if schema.is_custom:
         # The content is such a text already, of all fields but apiVersion, kind and metadata.
         rest = b"," + obj.content[1:] if obj.content else b"}"
         return b'{"metadata":%b%b' % (served_text(meta.ObjectMeta, obj.metadata.SerializeToString()), rest)
-    # The field sets in managedFields are a third of the work for a pod, and its siblings have the same ones.
-    # So each is encoded as 0, and replaced with a cached text. The first matches are the right ones, because
-    # the metadata comes first, and a JSON string contains no unescaped quote.
-    field_sets = []
-    for entry in getattr(getattr(obj, "metadata", obj), "managedFields", ()):
-        if raw := entry.fieldsV1.Raw:
-            field_sets.append(_raw_texts[raw])
-            entry.fieldsV1.Raw = b"0"
-    first, *others = _text(served_json(obj)).split(b'"fieldsV1":0', len(field_sets))
-    return first + b"".join([b'"fieldsV1":%b%b' % pair for pair in zip(field_sets, others, strict=True)])
-
-
-def _text(value: Any) -> bytes:
-    # A RawExtension or FieldsV1 may hold an unpaired surrogate, which this writes as a valid JSON escape.
-    return compact(value).encode(errors="backslashreplace")
-
-
-def _raw_text(raw: bytes) -> tuple[bytes, int]:
-    text = _text(_parse_raw(raw))
-    return text, len(raw) + len(text)
-
-
-_raw_texts = Memo(_raw_text, bytes_max=1 << 20)
+    return joined_text(_encoder_of(schema, "text").encode(obj))
 
 
 @cache
@@ -165,7 +148,7 @@ def _new_encoder(key: tuple[Schema, _Mode]) -> _Encoder:
 
 def _initialize_encoder(key: tuple[Schema, _Mode], encoder: _Encoder) -> None:
     schema, mode = key
-    served = mode == "served"
+    served = mode in _SERVED_MODES
     for number, field in schema.direct.items():
         # Kubernetes leaves out 0, "" and false (`omitempty`), with two exceptions: fields that are pointers
         # in its Go structs, and fields that it writes even when they are unset (`always_written`).
@@ -202,12 +185,17 @@ def _item_converter(field: Field, mode: _Mode) -> _Convert:
     """Returns the conversion of one value: of the field itself, or of an item of its list or map."""
     if field.schema is not None:
         encode = _encoder_of(field.schema, mode).encode
-        if mode == "served" and field.name == _FIELD_WITH_TYPE_META:
+        if mode in _SERVED_MODES and field.name == _FIELD_WITH_TYPE_META:
             return lambda claim: {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **encode(claim)}
+        if mode == "text" and not field.inline and field.name not in _UNSHARED_FIELDS:
+            return cached_part(lambda message: joined_text(encode(message)))
         return encode
     if field.enum is not None:
         names = {value.number: value.name for value in field.enum.values}
         return lambda value: names.get(value, value)
+    if mode == "text" and field.shape in (Shape.RAW, Shape.JSON_SCHEMA):
+        convert = _CONVERTERS[field.shape]
+        return cached_part(lambda message: embedded_text(convert(message)))
     return _CONVERTERS.get(field.shape)
 
 
@@ -244,12 +232,8 @@ def _quantity(value: Any) -> str:
 
 
 def _raw(value: Any) -> Any:
-    """Parses the JSON in the only field of a FieldsV1 or RawExtension."""
-    return _parse_raw(getattr(value, value.DESCRIPTOR.fields[0].name))
-
-
-def _parse_raw(encoded: bytes) -> Any:
-    """Invalid JSON gives {}."""
+    """Parses the JSON in the only field of a FieldsV1 or RawExtension. Invalid JSON gives {}."""
+    encoded = getattr(value, value.DESCRIPTOR.fields[0].name)
     try:
         return _RAW_DECODER.decode(encoded.decode()) if encoded else None
     except (ValueError, RecursionError):

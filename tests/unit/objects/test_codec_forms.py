@@ -171,16 +171,19 @@ def outcome(encode: Any, *arguments: Any) -> Any:
 
 @each_kind
 def test_the_text_has_the_served_json(kind: Kind) -> None:
-    obj = random_object(kind, random.Random(kind.number))
-    assert json.loads(text_of(obj)) == served_json(obj)
+    rng = random.Random(kind.number)
+    one, other = random_object(kind, rng), random_object(kind, rng)
+    # The third text is made of cached parts.
+    for obj in (one, other, one):
+        assert json.loads(text_of(obj)) == served_json(obj)
 
 
-def test_each_field_set_keeps_its_place() -> None:
-    lookalike = b'{"fieldsV1":0}'
+def test_no_text_is_taken_for_the_place_of_a_part() -> None:
+    lookalike = b'"\\ud800"'
     revision = apps.ControllerRevision(data={"raw": lookalike})
-    revision.metadata.annotations.update({"fieldsV1": "0", "a": lookalike.decode()})
+    revision.metadata.annotations["a"] = lookalike.decode()
     for raw in (lookalike, b"", b'{"f:a": {}}', b"damaged"):
-        revision.metadata.managedFields.add(manager='"fieldsV1":0', fieldsV1={"Raw": raw})
+        revision.metadata.managedFields.add(manager="\\ud800", fieldsV1={"Raw": raw})
     for message in (revision, revision.metadata):
         assert json.loads(text_of(message)) == served_json(message)
 

@@ -236,7 +236,8 @@ def _json(document: object) -> Response:
 
 
 async def _pod_list(pods: Iterable[core.Pod]) -> Response:
-    from orchestra.objects.codec.encode import compact, served_json
+    from orchestra.objects.codec import served_json
+    from orchestra.objects.codec.parts import compact
 
     items = []
     for pod in pods:
