@@ -10,8 +10,9 @@ from tests.waiting import until
 
 
 @pytest.mark.parametrize("release", ["0.3.0"], indirect=True)
-async def test_nothing_is_written_until_the_last_master_has_started(
-    masters: dict[str, Path], tmp_path: Path
+@pytest.mark.parametrize("is_gone", [False, pytest.param(True, marks=pytest.mark.exhaustive)])
+async def test_nothing_is_written_until_the_last_master_has_started_or_is_removed(
+    masters: dict[str, Path], tmp_path: Path, is_gone: bool
 ) -> None:
     server = "-s", f"{MASTERS['m1']}:7170"
     async with Site(tmp_path) as site:
@@ -21,7 +22,10 @@ async def test_nothing_is_written_until_the_last_master_has_started(
         waiting = "the store is migrated once these masters run this version: m3."
         await until(site.log("m1").read_text, lambda said: waiting in said)
         assert await site.until_done("get", "servicecidrs", "-o", "name", *server) == ""
-        await start_master(site, "m3")
+        if is_gone:
+            await site.until_done("member", "remove", "m3", *server)
+        else:
+            await start_master(site, "m3")
         await site.until_done("create", "configmap", "new", *server)
         assert "orchestra.dev/inherited-exposure" in await site.printed(
             "get", "servicecidrs", "-o", "yaml", *server
