@@ -165,13 +165,13 @@ async def test_adopts_a_set_of_the_same_template(world: World) -> None:
 
 @pytest.mark.parametrize("verb", ["apply", "update"])
 async def test_requests_that_equal_limits_start_no_rollout(world: World, verb: str) -> None:
-    """Stored templates may have such requests, and the manifest does not state them."""
+    """A migration records such requests as last applied, and the next manifest does not state them."""
     made = deployment("web", 2)
     made.spec.template.spec.containers[0].resources.limits["cpu"].string = "1"
     stored = apps.Deployment()
     stored.CopyFrom(made)
     stored.spec.template.spec.containers[0].resources.requests["cpu"].string = "1"
-    await world.objects.create(stored)
+    await world.objects.apply(stored)
     await world.rolled_out("web")
     before = world.sets()
 
