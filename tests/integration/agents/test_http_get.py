@@ -110,6 +110,7 @@ async def test_endless_body_is_cut() -> None:
     ("answer", "why"),
     [
         (b"SSH-2.0-OpenSSH\r\n\r\n", 'malformed HTTP response "SSH-2.0-OpenSSH"'),
+        (b"HTTP/1.1 \xb200 OK\r\n\r\n", "malformed HTTP response"),
         (b"HTTP/1.1 200 OK\r\n" + b"x" * 70_000, "server response headers exceeded"),
     ],
 )

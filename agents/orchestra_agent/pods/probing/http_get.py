@@ -31,6 +31,7 @@ _UNSAFE = re.compile(r"[^!-~]")
 _OWN_HEADERS = ("host", "content-length", "transfer-encoding")
 _NO_LINE_BREAKS = str.maketrans("", "", "\r\n")
 _HEAD_END = re.compile(rb"\r?\n\r?\n")
+_STATUS_LINE = re.compile(rb"[ \t]*HTTP/\S*[ \t]+(\d{3})\s")
 _LOCATION = re.compile(rb"^[ \t]*location[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 
 # Opens a non-blocking TCP socket in the network namespace from which a probe connects to the given host.
@@ -138,17 +139,17 @@ class _Response:
                 self.location = dict(event.headers).get(b"location", b"")
 
     def _parse_head_leniently(self, head: bytes) -> None:
-        """Reads a head that h11 refuses, for instance for a space in a header's name.
+        """Reads only the code and Location of a head that h11 refuses, as for a space in a header's name.
 
         Go's client accepts many of these, so such a server passes its probes in Kubernetes.
         """
-        line = head.decode("latin-1").splitlines()[0]
-        words = line.split(None, 2)
-        if len(words) < 2 or not words[0].startswith("HTTP/") or not words[1].isdigit():
-            raise HttpFailure(f'malformed HTTP response "{line[:80]}"')
+        status = _STATUS_LINE.match(head)
+        if status is None:
+            line = head[:80].splitlines()[0].decode("latin-1")
+            raise HttpFailure(f'malformed HTTP response "{line}"')
         # The codes from 100 to 199 belong to interim responses.
-        if not 100 <= int(words[1]) < 200:
-            self.code = int(words[1])
+        if not status[1].startswith(b"1"):
+            self.code = int(status[1])
             self.location = b"".join(_LOCATION.findall(head)[-1:]).strip()
 
 
