@@ -4,7 +4,6 @@ A master's ports use aiohttp instead, which would add a quarter to the memory of
 """
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 from typing import Final, NamedTuple
@@ -18,15 +17,17 @@ PLAIN_TEXT: Final = {"Content-Type": "text/plain; charset=utf-8", "X-Content-Typ
 _HEADERS_MAX: Final = 100
 _RESPONSE_HEAD_BYTES_MAX: Final = 64 << 10
 _GAP_BYTES: Final = 256
-_LONG_GAP: Final = re.compile(rb":\s{%d}" % _GAP_BYTES)
+# Turns white space into spaces, and all else into "x". To search the result is faster than a regex.
+_SHAPES: Final = b"".join(b" " if bytes([byte]).isspace() else b"x" for byte in range(256))
+_LONG_GAP: Final = b"x" + b" " * _GAP_BYTES
 
 
 class Connection(h11.Connection):
-    """h11's connection, but it refuses a header whose value begins with 256 bytes of white space.
+    """h11's connection, but it refuses a gap of 256 bytes of white space in a header or a chunk's size line.
 
-    h11's time to reject a malformed header is quadratic in that gap: 32 KiB would block the event loop for
-    seconds. So h11 gets data only up to the end of a gap. It passes a body on at once, so a gap that it then
-    still holds is in a header.
+    h11's time to reject such a line, if it is malformed, is quadratic in the gap: 32 KiB would block the
+    event loop for seconds. So h11 gets data only up to the end of a gap. It passes a body on at once, so a
+    gap that it then still holds is outside the body.
     """
 
     _withheld = b""
@@ -39,11 +40,11 @@ class Connection(h11.Connection):
     def next_event(self) -> h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]:
         event = super().next_event()
         while event is h11.NEED_DATA and (self._withheld or self._has_ended):
-            unparsed = super().trailing_data[0][-_GAP_BYTES - 1 :]
-            if _LONG_GAP.match(unparsed):
-                raise h11.RemoteProtocolError("a header begins with too much white space")
-            gap = _LONG_GAP.search(unparsed + self._withheld)
-            size = gap.end() - len(unparsed) if gap else len(self._withheld)
+            unparsed = super().trailing_data[0][-len(_LONG_GAP) :]
+            start = (unparsed + self._withheld).translate(_SHAPES).find(_LONG_GAP)
+            size = len(self._withheld) if start < 0 else start + len(_LONG_GAP) - len(unparsed)
+            if start >= 0 and not size:
+                raise h11.RemoteProtocolError("too much white space outside the body")
             # With nothing withheld, this tells h11 of the end of the stream.
             super().receive_data(self._withheld[:size])
             self._withheld = self._withheld[size:]

@@ -93,7 +93,16 @@ def test_a_long_gap_in_a_header_never_reaches_the_parser(before, gap, piece_byte
         body_of(b"HTTP/1.1 200 OK\r\n%bA:%b\0\r\n\r\n" % (before, gap), piece_bytes)
 
 
+@pytest.mark.parametrize("piece_bytes", [1, 200, 10_000])
+def test_a_long_gap_after_a_chunks_size_never_reaches_the_parser(piece_bytes):
+    response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5;a%b\nb\r\n" % (b" " * 300)
+    with pytest.raises(h11.RemoteProtocolError, match="too much white space"):
+        body_of(response, piece_bytes)
+
+
 @given(st.lists(st.sampled_from([b":", b"a", b"\r\n", b" " * 255, b" " * 300])), st.integers(1, 1000))
 def test_a_body_may_have_any_gaps(parts, piece_bytes):
     body = b"".join(parts)
     assert body_of(b"HTTP/1.1 200 OK\r\n\r\n" + body, piece_bytes) == body
+    chunks = b"".join(b"%x\r\n%b\r\n" % (len(part), part) for part in (*parts, b""))
+    assert body_of(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + chunks, piece_bytes) == body
