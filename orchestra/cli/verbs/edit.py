@@ -111,7 +111,7 @@ def _read_saved_file(path: Path) -> str:
             ]
         )
     try:
-        return decode_text(data).replace("\r\n", "\n")
+        return decode_text(data)
     except Unreadable as problem:
         raise Reported(
             [
