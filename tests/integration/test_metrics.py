@@ -53,6 +53,23 @@ async def test_an_agents_metrics(tmp_path: Path) -> None:
             await until(lambda: ask(port), lambda answer: samples(answer[1])[cpu] > before)
 
 
+async def test_an_agent_does_other_work_while_it_encodes_histograms(tmp_path: Path) -> None:
+    port = free_port()
+    async with serving() as master, running(settings(master, tmp_path, metrics_listen=f"127.0.0.1:{port}")):
+        await master.client.create(pod("p", ["sleep", "60"]))
+        await seen(master, "p", lambda found: found.status.phase == "Running")
+        await ask(port)
+    # The agent has run on this event loop.
+    routes = Metrics()
+    for number in range(1000):
+        routes.histogram("seconds", "a", range(20), [1] * 21, 1, route=str(number))
+    encoding = asyncio.create_task(routes.encode())
+    for _ in range(5):
+        await asyncio.sleep(0)
+    assert not encoding.done()
+    await encoding
+
+
 async def test_a_masters_metrics() -> None:
     async with serving() as master:
         await master.client.create(pod("p", ["true"]))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.actor import actor_of
 from orchestra.aio.prometheus import Metrics, add_build_info, serve_metrics
+from orchestra.aio.time_slicing import use_timed_budgets
 from orchestra.base.go_x509.der import DerReader
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -32,6 +33,8 @@ async def agent_metrics(parts: "MeteredParts", *, with_usage: bool) -> Metrics:
 
     `with_usage` adds the CPU and memory usage that /metrics/resource and /metrics/cadvisor have too.
     """
+    # A step of encoding the routes' histograms is too long for a budget that counts steps.
+    use_timed_budgets()
     metrics = Metrics()
     metrics.gauge("kubelet_node_name", "The node's name; always 1.", 1, node=parts.context.settings.name)
     _add_pods(metrics, parts)
