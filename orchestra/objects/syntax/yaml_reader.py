@@ -18,7 +18,8 @@ from orchestra.objects.syntax.yaml_errors import explain, explain_foreign_syntax
 # libyaml's parser, if PyYAML was built with it, is ten times as fast.
 LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
-_SEPARATOR = re.compile(r"^---(?=[ \t\r\n]|\Z)", re.MULTILINE)
+# Directives between documents follow a `...`, and are part of the separator.
+_SEPARATOR = re.compile(r"^(?:\.\.\. *+\n(?:%[^\n]*+\n)++)?---(?=[ \t\r\n]|\Z)", re.MULTILINE)
 # Matches a text that has only directives (`%YAML 1.1`), comments and blank lines.
 _DIRECTIVES = re.compile(r"(?:[ \t\r]*+(?:[%#][^\n]*+)?(?:\n|\Z))*+")
 _INTEGER = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[bB][01]+|0[oO]?[0-7]+|0|[1-9][0-9]*)", re.ASCII)
@@ -115,7 +116,7 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     for found in _SEPARATOR.finditer(text):
         chunk = text[start : found.start()]
         yield line, "" if _DIRECTIVES.fullmatch(chunk) else chunk
-        line += chunk.count("\n")
+        line += text.count("\n", start, found.end())
         start = found.end()
     yield line, text[start:]
 

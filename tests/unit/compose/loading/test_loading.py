@@ -233,6 +233,12 @@ def test_an_unusual_anchor_in_a_later_document_keeps_the_values_before_it_and_th
     assert refusal(single(text + "x-c: *e.f")).startswith('compose.yaml:6: alias "*e.f"')
 
 
+def test_each_document_may_have_directives():
+    text = "%YAML 1.1\n---\nservices: {a: {image: a}}\n...\n%YAML 1.1\n---\nx-a: b\n"
+    assert load_bytes({"compose.yaml": text.encode()}).model["x-a"] == "b"
+    assert refusal(single(text + "x-b: *c")).startswith('compose.yaml:8: alias "*c"')
+
+
 def test_an_escape_that_is_no_character_is_refused_by_the_parser_for_unusual_anchors_too():
     assert refusal(single('x-a: &a.b 1\nx-b: "\\ud800"')).startswith("compose.yaml:2: an escape from")
 
