@@ -34,7 +34,8 @@ from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.generic.requests import lacks_required_version
-from orchestra.objects.kinds import POD, ApiObject, wrap
+from orchestra.objects.kinds import POD, ApiObject, Kind, wrap
+from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
@@ -236,7 +237,7 @@ class ObjectsService:
             representation.kind,
             representation.effective_namespace(request.namespace),
             request.name,
-            _delete_options(request),
+            _delete_options(representation.kind, request),
             write_options=representation.write_options(request),
         )
         deleted = await redact_deleted_secret(representation.kind, deleted)
@@ -266,7 +267,7 @@ class ObjectsService:
             representation.effective_namespace(request.namespace),
             labels,
             fields,
-            _delete_options(request),
+            _delete_options(representation.kind, request),
             write_options=representation.write_options(request),
         )
         return api.DeleteCollectionResponse(count=count)
@@ -353,5 +354,12 @@ def _is_own_client(context: Context) -> bool:
     return str(user_agent).partition(" ")[0] == "orchestra"
 
 
-def _delete_options(request: api.DeleteRequest | api.DeleteCollectionRequest) -> meta.DeleteOptions | None:
-    return request.options if request.HasField("options") else None
+def _delete_options(
+    kind: Kind, request: api.DeleteRequest | api.DeleteCollectionRequest
+) -> meta.DeleteOptions:
+    """Returns a request's options. As with `kubectl delete`, a Job's pods go with it by default."""
+    options = request.options
+    has_policy = options.propagationPolicy or options.HasField("orphanDependents")
+    if strategy_of(kind).orphans_by_default and not has_policy:
+        options.propagationPolicy = "Background"
+    return options

@@ -10,7 +10,7 @@ from orchestra.base.errors import ApiError, Invalid, NotFound
 from orchestra.objects.codec import served_json, to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.kinds import DEPLOYMENT, kind_of
+from orchestra.objects.kinds import DEPLOYMENT, JOB, kind_of
 from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.object_api import ObjectApi
@@ -130,3 +130,13 @@ async def test_a_deployment_with_an_invalid_host_alias(api: ObjectApi, store: Me
     await patch("replace", f"{ALIASES}/1/ip", "192.0.2.2")
     with pytest.raises(Invalid):
         await patch("replace", f"{ALIASES}/1/ip", "999.1.1.1")
+
+
+async def test_over_grpc_a_job_orphans_its_pods_only_on_request() -> None:
+    objects = ObjectStore(MemoryStore(), clock=ManualClock())
+    await objects.ensure_namespaces()
+    async with grpc_api(objects) as grpc:
+        for policy, finalizers in (("", []), ("Orphan", ["orphan"])):
+            await objects.create(written("Job"))
+            deleted, _ = await grpc.delete(JOB, "default", "x", propagation=policy)
+            assert deleted.metadata.finalizers == finalizers
