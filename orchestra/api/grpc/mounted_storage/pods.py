@@ -18,7 +18,7 @@ from orchestra.objects.volumes import MOUNT_POD
 from orchestra.objects.volumes.claim_sources import writes_to
 from orchestra.objects.volumes.inventory import WORKLOAD_KINDS, first_pods
 from orchestra.pb import core, meta
-from orchestra.store.objects import ObjectStore
+from orchestra.store.objects import ObjectStore, WriteOptions
 
 POLL_SECONDS: Final = 0.5
 _MOUNT_SECONDS: Final = 90
@@ -137,7 +137,9 @@ async def _model(objects: ObjectStore, storage: Storage) -> core.PodSpec:
 @contextlib.asynccontextmanager
 async def mounted(objects: ObjectStore, storage: Storage, *, yields: bool) -> AsyncIterator[core.Pod]:
     """Yields a new mount pod. With `yields`, it is deleted as soon as it keeps another pod waiting."""
-    pod = await objects.create(mount_pod(storage, await _model(objects, storage)))
+    model = await _model(objects, storage)
+    from_model = WriteOptions(made_from=core.Pod(spec=model))
+    pod = await objects.create(mount_pod(storage, model), write_options=from_model)
 
     async def yield_to_others() -> None:
         while all(map(is_mount_pod, await users_of(objects, storage))):  # noqa: ASYNC110
