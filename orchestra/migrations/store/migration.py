@@ -84,3 +84,5 @@ class Migration(NamedTuple):
     converters: Mapping[Kind, Callable[[Any], None]] = {}
     # For a change that involves several keys. It runs only on a whole store.
     run: Callable[[OldStore], Awaitable[None]] | None = None
+    # They take the place of `run` for an object that is read from a backup.
+    backup_converters: Mapping[Kind, Callable[[Any], None]] = {}

@@ -12,6 +12,7 @@ from orchestra.migrations.store import (
     m005_explicit_tolerations,
     m006_obsolete_marks,
     m007_exposure_policy,
+    m008_exempt_settings,
 )
 from orchestra.migrations.store.migration import OldStore, is_absent, is_unchanged
 from orchestra.objects.kinds import ApiObject, Kind
@@ -32,6 +33,7 @@ MIGRATIONS: Final = (
     m005_explicit_tolerations.MIGRATION,
     m006_obsolete_marks.MIGRATION,
     m007_exposure_policy.MIGRATION,
+    m008_exempt_settings.MIGRATION,
 )
 
 
@@ -59,5 +61,5 @@ async def migrate(objects: ObjectStore, choose_ranges: Callable[[], Awaitable[Cl
 def migrate_object(kind: Kind, obj: ApiObject, store_format: int) -> None:
     """Converts, in place, an object that was read from a store of this format."""
     for migration in MIGRATIONS[store_format:]:
-        if convert := migration.converters.get(kind):
+        if convert := migration.converters.get(kind) or migration.backup_converters.get(kind):
             convert(obj)

@@ -640,6 +640,11 @@ sections:
         a public node. `sites:A,B`: it had only these sites, and no public node. `NAME=SCOPE` follows for
         each host name that was added under another scope. `-` is the default scope.
       see: how-to/exposure.md#the-defaults
+    orchestra.dev/exempt-settings:
+      where: a workload
+      by: the masters
+      means: Settings that its pods may keep although new pods are refused for them, such as a missing ServiceAccount.
+      see: reference/manifests.md#objects-that-are-stored-invalid
     orchestra.dev/invalid-template:
       where: ControllerRevision
       by: the masters

@@ -13,7 +13,7 @@ from orchestra.store.mvcc.model import KeyValue, Put, Range
 # Its value is a decimal number. A store without it has the format 0.
 FORMAT_KEY: Final = b"/orchestra/format"
 # The format that this version writes, and the newest that it reads.
-STORE_FORMAT: Final = 7
+STORE_FORMAT: Final = 8
 
 
 def checked_format(records: Iterable[KeyValue | Put], subject: str) -> int:

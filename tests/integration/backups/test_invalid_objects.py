@@ -9,10 +9,10 @@ from orchestra.objects.codec import to_manifest
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.kinds import POD
-from orchestra.objects.own_names import INVALID_TEMPLATE, RESTORER
+from orchestra.objects.own_names import EXEMPT_SETTINGS, INVALID_TEMPLATE, RESTORER
 from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.pb import apps
-from tests.integration.access.secure_master import secure_master
+from tests.integration.access.secure_master import NO_CREDENTIALS, secure_master
 from tests.unit.objects.test_verdicts import written
 from tests.unit.store.invalid_objects import store_unchecked
 from tests.waiting import until
@@ -103,3 +103,14 @@ async def test_a_forged_revision_excuses_nothing(master):
     await said(master, f"annotate controllerrevision forged {INVALID_TEMPLATE}-")
     with pytest.raises(Invalid, match=r"999\.1\.1\.1"):
         await master.owner.update(invalid)
+
+
+async def test_only_a_restore_changes_exemptions(master):
+    workload = written("Deployment", "metadata: {namespace: default}")
+    workload.metadata.annotations[EXEMPT_SETTINGS] = "serviceAccountName=missing"
+    editor = master.client(await master.user("ann", "admin"), field_manager=RESTORER)
+    assert EXEMPT_SETTINGS not in (await editor.create(workload)).metadata.annotations
+    await master.good("delete deployment x")
+    await master.client(NO_CREDENTIALS, field_manager=RESTORER).create(workload)
+    del workload.metadata.annotations[EXEMPT_SETTINGS]
+    assert EXEMPT_SETTINGS in (await editor.update(workload)).metadata.annotations

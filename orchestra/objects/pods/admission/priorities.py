@@ -39,10 +39,13 @@ def default_of(classes: Iterable[scheduling.PriorityClass]) -> scheduling.Priori
     return min(defaults, key=lambda each: (each.value, each.metadata.name), default=None)
 
 
-def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> None:
+def admit(
+    pod: core.Pod, priority_class: scheduling.PriorityClass | None, *, keeps_policy: bool = False
+) -> None:
     """Sets a new pod's priority and preemption policy, in place.
 
     `priority_class` is the class that the pod names, or else the default class; None if there is none.
+    With `keeps_policy`, the pod's own preemption policy stays, whatever it is.
 
     Raises: Forbidden if the named class does not exist, or the pod's own values contradict its class.
     """
@@ -60,6 +63,8 @@ def admit(pod: core.Pod, priority_class: scheduling.PriorityClass | None) -> Non
     policy = (priority_class.preemptionPolicy if priority_class is not None else "") or _PREEMPTION_DEFAULT
     if priority_class is not None:
         spec.priorityClassName = priority_class.metadata.name
+    if keeps_policy:
+        return
     if spec.preemptionPolicy not in ("", policy):
         raise _forbidden(
             pod,

@@ -50,7 +50,7 @@ from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN, DEPLOYERS, DO
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import rbac
 from orchestra.security.access.admission.certificate_signing import require_for_signer, review_request
-from orchestra.security.access.admission.restores import ForeignRevisions, RestoredObjects
+from orchestra.security.access.admission.restores import ForeignRevisions, KeptExemptions, RestoredObjects
 from orchestra.security.access.admission.validating_policies import ReadableParameters
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
@@ -94,6 +94,7 @@ def caller_plugins(gate: Gate, store: EncryptedStore) -> tuple[Plugin[Any], ...]
         TrustedFilesOrigin(gate, store),
         PodSecurityWarnings(gate, store),
         RestoredObjects(gate),
+        KeptExemptions(gate),
         ForeignRevisions(gate),
     )
 

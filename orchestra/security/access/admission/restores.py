@@ -7,6 +7,7 @@ from orchestra.base.errors import Violation
 from orchestra.objects.generic.validation import stored_violations, template_violations
 from orchestra.objects.kinds import CONTROLLER_REVISION, ApiObject
 from orchestra.objects.own_names import INVALID_TEMPLATE, RESTORER
+from orchestra.objects.pods.admission.exemptions import WORKLOAD_KINDS, copy_exemptions
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import EVERYTHING
@@ -44,6 +45,22 @@ class RestoredObjects(Plugin[ApiObject]):
             if each in excused:
                 request.warn_if_stored(f'{request.kind.singular} "{request.name}" is invalid: {each}')
         return [each for each in violations if each not in excused]
+
+
+class KeptExemptions(Plugin[ApiObject]):
+    """Keeps clients from adding, changing or dropping a workload's exemptions, except by a restore."""
+
+    kinds = WORKLOAD_KINDS
+    operations = (CREATE, UPDATE)
+    subresources = ("", "status")
+    needs_caller = True
+
+    def __init__(self, gate: Gate) -> None:
+        self._gate = gate
+
+    async def mutate(self, request: Request[ApiObject]) -> None:
+        if not await _is_restore(self._gate, request):
+            copy_exemptions(request.old, request.obj)
 
 
 class ForeignRevisions(Plugin["apps.ControllerRevision"]):

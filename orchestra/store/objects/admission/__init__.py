@@ -42,7 +42,11 @@ from orchestra.store.objects.admission.plugins.pods import (
     PriorityClassRules,
 )
 from orchestra.store.objects.admission.plugins.quotas import LimitRanger
-from orchestra.store.objects.admission.plugins.stored_templates import DerivedEndpoints, StoredTemplates
+from orchestra.store.objects.admission.plugins.stored_templates import (
+    DerivedEndpoints,
+    ExemptWorkloads,
+    StoredTemplates,
+)
 from orchestra.store.objects.admission.plugins.volumes import (
     ClaimClass,
     ClaimResize,
@@ -69,6 +73,7 @@ def built_in_plugins(
         NamespaceLifecycle(lookups),
         DerivedEndpoints(),
         StoredTemplates(lookups),
+        ExemptWorkloads(lookups),
         LimitRanger(lookups),
         # Kubernetes' DefaultTolerationSeconds.
         DefaultTolerations(),

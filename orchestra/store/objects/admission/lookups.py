@@ -13,6 +13,7 @@ from orchestra.objects.kinds import NODE, Kind, ObjectT
 from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
+from orchestra.store.mvcc.store_format import FORMAT_KEY, checked_format
 from orchestra.store.objects.admission.contract import Plugin
 from orchestra.store.objects.encoding import ObjectDecoder
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -93,6 +94,10 @@ class LookupCache:
         """Reads an object from the store. It adds no precondition, so the object may change often."""
         kv = await self._store.get(kind.key(namespace, name).encode())
         return self._decoder.decode(kind, kv) if kv else None
+
+    async def store_format(self) -> int:
+        """Reads the store's format number."""
+        return checked_format((await self._store.range(Range(FORMAT_KEY))).kvs, "the cluster's store")
 
     async def list_uncached(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Reads all objects of a kind, or those in one namespace, from the store. It adds no precondition.

@@ -1,10 +1,13 @@
 """Controllers go on working for objects that are stored invalid, and users cannot copy their mistakes."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
-from orchestra.base.errors import Invalid
+from orchestra.api.grpc.mounted_storage.pods import Storage, is_mount_pod, mounted
+from orchestra.base.errors import Forbidden, Invalid
+from orchestra.migrations.store.runner import migrate, migrate_object
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import with_defaults
@@ -12,8 +15,12 @@ from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import POD, kind_of
+from orchestra.objects.own_names import EXEMPT_SETTINGS, RESTORER
+from orchestra.store.mvcc.model import Txn
+from orchestra.store.mvcc.store_format import STORE_FORMAT, put_format
 from orchestra.store.objects import WriteOptions
 from tests.unit.control.controllers.cluster import World
+from tests.unit.migrations.old_stores import choose_ranges
 from tests.unit.objects.test_verdicts import CLAIM, MISTAKES, written
 from tests.unit.store.invalid_objects import store_unchecked
 from tests.unit.store.samples import sample
@@ -77,7 +84,7 @@ async def test_every_mistake_in_a_template_reaches_the_pods(world: World) -> Non
     wanted = set()
     for number, (kind, change, path, _) in enumerate(MISTAKES):
         pod = written(kind, change)
-        # Only a pod is refused for a node name with gates. No claim can be made without its template.
+        # A node name with gates is valid in a template. No claim can be made without its template.
         if kind == "Pod" and not path.endswith((".nodeName", ".volumeClaimTemplate")):
             obj = written("Deployment")
             obj.metadata.name = obj.spec.selector.matchLabels["a"] = f"d{number}"
@@ -153,6 +160,24 @@ async def test_an_invalid_service_gets_its_endpoints(world: World) -> None:
     await world.until(kinds.ENDPOINTS, "default", "x", lambda found: found.subsets)
 
 
+async def test_a_backup_mounts_the_claim_of_a_workload_with_an_invalid_affinity(world: World) -> None:
+    obj = sample(kinds.DEPLOYMENT, "web")
+    spec = obj.spec.template.spec
+    spec.volumes.add(name="data").volumeSource.persistentVolumeClaim.claimName = "data"
+    term = spec.affinity.nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms.add()
+    term.matchFields.add(key="metadata.name", operator="In", values=["n1", "n2"])
+    await plant(world, obj)
+
+    async def mount() -> None:
+        async with mounted(world.objects, Storage("default", "data"), yields=False):
+            await asyncio.Event().wait()
+
+    async with asyncio.TaskGroup() as group:
+        mounting = group.create_task(mount())
+        await world.until_all(lambda: any(map(is_mount_pod, world.pods.list())))
+        mounting.cancel()
+
+
 async def test_a_user_cannot_pose_as_a_controller(world: World) -> None:
     await plant(world, with_bad_alias("Deployment"))
     await world.until_all(world.active)
@@ -161,3 +186,71 @@ async def test_a_user_cannot_pose_as_a_controller(world: World) -> None:
         forged.metadata.ownerReferences.extend(made.metadata.ownerReferences)
         with pytest.raises(Invalid, match=r"999\.1\.1\.1"):
             await world.objects.create(forged, write_options=USER)
+
+
+def with_refused_settings(kind: str, name: str = "web") -> Any:
+    """Returns a valid workload whose pods Kubernetes refuses for three reasons."""
+    obj = sample(kinds.BY_NAME[kind], name)
+    spec = template_of(obj).spec
+    spec.serviceAccountName = "missing"
+    spec.preemptionPolicy = "Never"
+    # A DaemonSet chooses the nodes by itself.
+    if kind != "DaemonSet":
+        spec.nodeName = "n1"
+        spec.schedulingGates.add(name="gate")
+    if kind == "CronJob":
+        obj.spec.schedule = "@every 10s"
+        obj.spec.suspend = False
+    return obj
+
+
+@pytest.mark.parametrize("kind", WORKLOADS)
+async def test_a_workload_with_refused_settings_gets_pods_before_and_after_the_migration(
+    world: World, kind: str
+) -> None:
+    before = await world.objects.create(with_refused_settings(kind), write_options=USER)
+    await world.until_all(world.active)
+    await migrate(world.objects, choose_ranges)
+    after = await world.objects.get(kind_of(before), "default", "web")
+    assert (after.spec, after.metadata.generation) == (before.spec, before.metadata.generation)
+    earlier = {each.metadata.uid for each in world.active()}
+    # A Deployment or a CronJob must also pass its exemptions on.
+    for made in (kinds.JOB, kinds.REPLICA_SET, POD):
+        if made is not kind_of(before):
+            await world.objects.delete_collection(made, "default")
+    await world.until_all(lambda: {each.metadata.uid for each in world.active()} - earlier)
+
+
+@pytest.mark.parametrize(
+    ("setting", "error"),
+    [
+        ("serviceAccountName: other", Forbidden),
+        ("preemptionPolicy: Never", Forbidden),
+        ("nodeName: b, schedulingGates: [{name: gate}]", Invalid),
+    ],
+)
+async def test_other_pods_are_refused_for_such_settings(world: World, setting: str, error: type) -> None:
+    await world.store.txn(Txn(success=[put_format(STORE_FORMAT)]))
+    owner = written("ReplicaSet")
+    owner.metadata.annotations[EXEMPT_SETTINGS] = "serviceAccountName=missing,nodeName=a"
+    for options in (WriteOptions(made_from=owner), USER):
+        with pytest.raises(error):
+            await world.objects.create(written("Pod", f"spec: {{{setting}}}"), write_options=options)
+
+
+async def test_a_workload_whose_account_exists_gets_no_exemption(world: World) -> None:
+    await world.objects.create(sample(kinds.SERVICE_ACCOUNT, "there"))
+    await world.objects.create(written("Deployment", "spec: {template: {spec: {serviceAccountName: there}}}"))
+    await migrate(world.objects, choose_ranges)
+    stored = await world.objects.get(kinds.DEPLOYMENT, "default", "x")
+    assert EXEMPT_SETTINGS not in stored.metadata.annotations
+
+
+async def test_such_settings_are_restored_from_a_backup(world: World) -> None:
+    await world.store.txn(Txn(success=[put_format(STORE_FORMAT)]))
+    saved = with_refused_settings("Deployment")
+    migrate_object(kinds.DEPLOYMENT, saved, store_format=0)
+    await world.objects.create(saved, write_options=WriteOptions(RESTORER))
+    await world.until_all(world.active)
+    pod = written("Pod", "spec: {serviceAccountName: missing, preemptionPolicy: Never}")
+    await world.objects.create(pod, write_options=WriteOptions(RESTORER))

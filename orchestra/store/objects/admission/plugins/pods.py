@@ -10,17 +10,27 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from orchestra.objects.kinds import POD, PRIORITY_CLASS, RUNTIME_CLASS, SERVICE_ACCOUNT
+from orchestra.objects.own_names import RESTORER
 from orchestra.objects.pods import token_volume
 from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.pods.service_accounts import DEFAULT, account_of, wants_token
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
+from orchestra.store.objects.admission.plugins.stored_templates import is_exempt
 
 if TYPE_CHECKING:
     from orchestra.pb import core, scheduling
 
 _IS_DEFAULT = attrgetter("globalDefault")
+
+
+async def _was_stored(lookups: LookupCache, request: "Request[core.Pod]", field: str) -> bool:
+    """Whether a pod's value comes from a backup or an exempt workload.
+
+    Any client can claim to restore. That is harmless here: the pod gets no token, or preempts no other.
+    """
+    return request.write_options.manager == RESTORER or await is_exempt(lookups, request, field)
 
 
 class DefaultTolerations(Plugin["core.Pod"]):
@@ -59,7 +69,8 @@ class PodServiceAccount(LookupPlugin["core.Pod"]):
         spec.serviceAccountName = spec.serviceAccount = name
         account = await self._lookups.get(request, SERVICE_ACCOUNT, name, namespace)
         # A new namespace's first pod may arrive before its ServiceAccount "default" has been created.
-        if account is None and name != DEFAULT:
+        is_missing = account is None and name != DEFAULT
+        if is_missing and not await _was_stored(self._lookups, request, "serviceAccountName"):
             raise request.forbidden(
                 f'error looking up service account {namespace}/{name}: serviceaccount "{name}" not found'
             )
@@ -88,7 +99,12 @@ class PodPriority(LookupPlugin["core.Pod"]):
         else:
             global_defaults = await self._lookups.get_all(request, PRIORITY_CLASS, only=_IS_DEFAULT)
             found = priorities.default_of(global_defaults)
-        priorities.admit(request.obj, found)
+        keeps_policy = (
+            found is None
+            and spec.preemptionPolicy == "Never"
+            and await _was_stored(self._lookups, request, "preemptionPolicy")
+        )
+        priorities.admit(request.obj, found, keeps_policy=keeps_policy)
 
 
 class PriorityClassRules(LookupPlugin["scheduling.PriorityClass"]):

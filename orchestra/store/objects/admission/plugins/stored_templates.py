@@ -2,7 +2,7 @@
 
 import re
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from orchestra.base.errors import Violation
 from orchestra.objects.generic import ratchet
@@ -14,16 +14,32 @@ from orchestra.objects.kinds import (
     DEPLOYMENT,
     ENDPOINT_SLICE,
     ENDPOINTS,
+    JOB,
+    POD,
     REPLICA_SET,
     STATEFUL_SET,
     ApiObject,
 )
 from orchestra.objects.own_names import INVALID_TEMPLATE
+from orchestra.objects.pods.admission import exemptions
 from orchestra.pb import core
 from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
 from orchestra.store.objects.admission.lookups import LookupCache, LookupPlugin
 
 _COPIED_INTO_ENDPOINTS: Final = re.compile(r"\.(ip|addresses\[\d+\]|appProtocol)$")
+# The first format of the store in which workloads have their exemptions.
+_EXEMPTIONS_FORMAT: Final = 8
+
+
+async def is_exempt(lookups: LookupCache, request: Request[core.Pod], field: str) -> bool:
+    """Whether a new pod may have a field's value although Kubernetes refuses it. See `exemptions.py`."""
+    workload = request.write_options.made_from
+    if workload is None:
+        return False
+    if exemptions.is_exempt(workload, field, getattr(request.obj.spec, field)):
+        return True
+    # During a rolling upgrade, the migration waits for the last master.
+    return await lookups.store_format() < _EXEMPTIONS_FORMAT
 
 
 async def _revision_templates(lookups: LookupCache, workload: ApiObject) -> list[core.PodTemplateSpec]:
@@ -82,6 +98,22 @@ class StoredTemplates(LookupPlugin[ApiObject]):
                 outside = [each for each in violations if not each.path.startswith("spec.template.")]
                 inside = [each for each in violations if each.path.startswith("spec.template.")]
                 return outside + ratchet.not_inherited(inside, inherited)
+        return violations
+
+
+class ExemptWorkloads(LookupPlugin[ApiObject]):
+    """Passes exemptions on to the workloads that a controller creates, and applies the one for nodeName."""
+
+    kinds = (JOB, POD, REPLICA_SET)
+
+    async def mutate(self, request: Request[ApiObject]) -> None:
+        if request.kind is not POD and request.write_options.made_from is not None:
+            exemptions.copy_exemptions(request.write_options.made_from, request.obj)
+
+    async def excuse(self, request: Request[Any], violations: list[Violation]) -> list[Violation]:
+        others = [each for each in violations if each.path != "spec.nodeName"]
+        if len(others) < len(violations) and await is_exempt(self._lookups, request, "nodeName"):
+            return others
         return violations
 
 
