@@ -236,7 +236,7 @@ def _json(document: object) -> Response:
 
 
 async def _pod_list(pods: Iterable[core.Pod]) -> Response:
-    from orchestra.objects.codec import served_json
+    from orchestra.objects.codec.encode import served_json
     from orchestra.objects.codec.parts import compact
 
     items = []
