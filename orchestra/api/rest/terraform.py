@@ -19,13 +19,13 @@ _FIELD_MANAGER: Final = "HashiCorp"
 # Admission and `orchestra exposure` add these to every kind that can have a port or a host name.
 _EXPOSURE: Final = ("exposure", "exposure-scope")
 # Orchestra can scale an idle workload to zero, and marks it with the first.
-_WORKLOAD_ANNOTATIONS: Final = ("asleep", *_EXPOSURE)
+_WORKLOAD_ANNOTATIONS: Final = ("asleep", "exempt-settings", *_EXPOSURE)
 # By kind, the annotations that Orchestra adds, without their prefix `orchestra.dev/`. Each holds some state
 # of Orchestra's own, whose meaning does not matter here.
 _ANNOTATION_NAMES: Final = {
     "APIService": ("namespaced-resources",),
-    **dict.fromkeys(("CronJob", "DaemonSet", "Job", "Service"), _EXPOSURE),
-    **dict.fromkeys(("GRPCRoute", "HTTPRoute", "TCPRoute", "TLSRoute"), _EXPOSURE),
+    **dict.fromkeys(("CronJob", "DaemonSet", "Job"), ("exempt-settings", *_EXPOSURE)),
+    **dict.fromkeys(("GRPCRoute", "HTTPRoute", "Service", "TCPRoute", "TLSRoute"), _EXPOSURE),
     "Deployment": _WORKLOAD_ANNOTATIONS,
     "Gateway": ("certificate-status", "exposure"),
     "Ingress": ("certificate-status", *_EXPOSURE),
