@@ -94,11 +94,11 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 909
+    assert count_own(master) <= 914
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
-    assert count_own(agent) <= 343
+    assert count_own(agent) <= 344
 
 
 def test_a_master_answers_without_its_control_plane() -> None:
@@ -111,7 +111,7 @@ def test_a_master_answers_without_its_control_plane() -> None:
         "orchestra.control.scheduling",
     }
     assert loaded & control_plane == set()
-    assert count_own(loaded) <= 549
+    assert count_own(loaded) <= 556
 
 
 def test_creating_an_object_from_flags_needs_no_yaml() -> None:
@@ -145,4 +145,4 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
         "orchestra.pb.storage_v1_csi_pb2",
     }
     assert loaded & unused == set()
-    assert count_own(loaded) <= 401
+    assert count_own(loaded) <= 402

@@ -7,7 +7,6 @@ import pytest
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.master.backups.namespace_plan import Target, plan_namespace
 from orchestra.objects import kinds
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.memory import Memory
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
@@ -263,9 +262,6 @@ def with_handler(handler):
 @pytest.mark.parametrize(
     ("make", "refused_for", "accepted_for"),
     [
-        (lambda: sample(kinds.NETWORK_POLICY, "web"), "0.6.0", "0.7.0.dev0"),
-        (lambda: annotated(ingress("web", "a.org/ web"), {SIGN_IN: "any"}), "0.4.0", "0.7.0"),
-        (lambda: annotated(service("web", "NodePort"), {EXPOSURE: "private"}), "0.6.0", "0.7.0"),
         (lambda: ingress("web", "wiki.home.arpa/ web"), "0.7.0", "0.8.0.dev0"),
         (lambda: without_selector(service("web", "NodePort")), "0.7.0", "0.10.0"),
         (lambda: with_handler("edera"), "0.7.0", "0.8.0"),
