@@ -1,8 +1,7 @@
 """Parses and validates a scenario file, and reports every mistake with its line."""
 
 import difflib
-from collections.abc import Callable, Collection
-from dataclasses import replace
+from collections.abc import Callable, Collection, Sequence
 from typing import Final, TypeVar
 
 from orchestra.base.errors import BadRequest, UsageError
@@ -89,7 +88,7 @@ class _Parser:
             return Scenario(source, ())
         if not self._check_keys(root, "a scenario", ("seed", "namespace", "probes", "steps", "expect")):
             return Scenario(source, ())
-        expect = root.members.get("expect", TreeNode(root.line, {}))
+        expect = root.members.get("expect", root.derive({}))
         self._check_keys(expect, "expect", (*_LIMIT_KEYS, "recovery"))
         limits = self._limits(expect, Limits())
         probes = tuple(self._probe(each, limits) for each in self._value(root, "probes", _items, ()))
@@ -146,7 +145,7 @@ class _Parser:
 
     def _probe(self, node: TreeNode, limits: Limits) -> ServiceProbe:
         if isinstance(node.value, str):
-            node = replace(node, value={"service": node.value}, members={"service": node})
+            node = node.derive({"service": node})
         if self._check_keys(node, "a probe", ("service", "port", "path", *_LIMIT_KEYS)):
             self._require(node, "service", "web")
         return ServiceProbe(
@@ -221,14 +220,14 @@ def _text(node: TreeNode) -> str:
         raise ValueError("the value is missing")
     if isinstance(node.value, dict | list):
         raise ValueError("must be a single value, and not a list or a mapping")
-    # `text` keeps a name such as `no` or `010` as it was written.
-    text = node.value if isinstance(node.value, str) else node.text or str(node.value)
+    # `spelling` keeps a name such as `no` or `010` as it was written.
+    text = node.value if isinstance(node.value, str) else node.spelling or str(node.value)
     if not text.isprintable():
         raise ValueError("must be one line of printable characters")
     return text
 
 
-def _items(node: TreeNode) -> list[TreeNode]:
+def _items(node: TreeNode) -> Sequence[TreeNode]:
     if not node.items:
         raise ValueError('must be a list with at least one item: begin each with "- "')
     return node.items

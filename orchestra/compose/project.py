@@ -5,26 +5,10 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from orchestra.compose.model import Model, Volume
+from orchestra.objects.syntax.tree import Location
 
 # The keys and list indexes that lead to a value, such as ("services", "web", "ports", 0).
 KeyPath: TypeAlias = tuple[str | int, ...]
-
-
-@dataclass(frozen=True, slots=True, order=True)
-class Location:
-    """A place in a project's files. str() is `compose.yaml:14`."""
-
-    # The path for messages: relative to the working directory if the file is below it. It is empty if the
-    # subject is in no file, such as a command line option.
-    file: str
-    # It counts from 1. 0 means the whole file.
-    line: int = 0
-    # The text as it was written, if variables were substituted into it, and otherwise "". It stays with
-    # whatever is derived from that text.
-    template: str = field(default="", compare=False, repr=False)
-
-    def __str__(self) -> str:
-        return f"{self.file}:{self.line}" if self.line else self.file
 
 
 @dataclass(frozen=True, slots=True)

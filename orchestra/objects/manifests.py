@@ -225,7 +225,7 @@ class _Loader:
 
     def _items(self, root: TreeNode) -> Iterator[_Item]:
         """Yields the document's object, or all items if it is a list, including those of nested lists."""
-        pending = [_Item(root, root.value, ())]
+        pending = [_Item(root, root.plain(), ())]
         while pending:
             item = pending.pop()
             list_items = self._list_items(item)
@@ -248,7 +248,7 @@ class _Loader:
         if items_node is None or items_node.value is None:
             return []
         path = (*item.path, "items")
-        if not isinstance(items_node.value, list):
+        if not items_node.is_list:
             self._add_problem(item.node.line_at(("items",)), render_path(path), "expected a list of objects")
             return []
         # The items may leave out apiVersion and kind, and then inherit the list's.
@@ -257,12 +257,8 @@ class _Loader:
         if is_custom_list:
             implied = {"apiVersion": item.data["apiVersion"], "kind": name.removesuffix("List")}
         return [
-            _Item(
-                node,
-                {**implied, **node.value} if isinstance(node.value, dict) else node.value,
-                (*path, index),
-            )
-            for index, node in enumerate(items_node.items)
+            _Item(node, {**implied, **data} if node.is_mapping else data, (*path, index))
+            for index, (node, data) in enumerate(zip(items_node.items, item.data["items"], strict=True))
         ]
 
     def _add_item(self, root: TreeNode, item: _Item, is_valid: bool) -> None:
@@ -345,10 +341,7 @@ def _decode_custom(data: Any, *, strict: bool = True) -> tuple[Any, tuple[FieldP
 
 
 def without_field(data: Any, path: TreePath) -> Any:
-    """Returns a JSON value without the field at `path`.
-
-    The containers along the path are copied, because YAML aliases may share them with other objects.
-    """
+    """Returns a JSON value without the field at `path`. The argument is not changed."""
     rest = data.copy()
     if len(path) == 1:
         del rest[path[0]]
@@ -396,10 +389,11 @@ def with_quoting_hint(message: str, node: TreeNode | None) -> str:
 
     The value is spelt as in the manifest, which may differ from what YAML reads it as: `1.10` is read as 1.1.
     """
-    if node is None or not node.text or not message.endswith(_QUOTES_HINT):
+    if node is None or not node.spelling or not message.endswith(_QUOTES_HINT):
         return message
     read_as = json.dumps(node.value)
-    quoted = json.dumps(node.text[:64], ensure_ascii=False)
-    if read_as == node.text:
+    written = node.spelling[:64]
+    quoted = json.dumps(written, ensure_ascii=False)
+    if read_as == node.spelling:
         return f"{message}: {quoted}"
-    return f"expected a string, got {node.text[:64]}, which YAML reads as {read_as}: {_QUOTES_HINT}: {quoted}"
+    return f"expected a string, got {written}, which YAML reads as {read_as}: {_QUOTES_HINT}: {quoted}"

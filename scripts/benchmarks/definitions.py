@@ -155,7 +155,7 @@ def _written(server: Server) -> int:
 def _read(folder: Path) -> Iterator[Json]:
     for file in sorted(folder.rglob("*.yaml")):
         for document in read_documents(file.read_bytes(), Budget()):
-            found = document.root and document.root.value
+            found = document.root and document.root.plain()
             if isinstance(found, dict) and found.get("kind") == "CustomResourceDefinition":
                 yield found
 

@@ -207,7 +207,7 @@ def _reworded(violation: Violation, node: TreeNode | None) -> str:
         return message
     type_error = re.search(r": must be of type ([a-z,]+): ", message)
     if type_error and type_error[1] in _TYPES:
-        explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.value)}"
+        explanation = f"expected {_TYPES[type_error[1]]}, got {describe_value(node.plain())}"
         if type_error[1] == "string" and isinstance(node.value, int | float):
             return with_quoting_hint(f"{explanation}: put it in quotes", node)
         return explanation

@@ -7,7 +7,7 @@ The steps, in order:
 1. `discovery` finds the Compose files and reads `.env`.
 2. `composition` parses each file (`yaml_documents`), substitutes its variables (`interpolation`), rewrites
    short syntax as long syntax (`short_syntax`), follows `include` and `extends`, and merges it over the
-   earlier files (`merging`). These steps work on trees of `Node`s, which remember their file and line.
+   earlier files (`merging`). These steps work on `TreeNode`s, which remember their file and line.
 3. `defaults` adds what the files leave out, and `schema` checks the tree and converts it into the model.
 4. `selection` applies profiles, `consistency` checks the references between the parts, and
    `service_files` reads `env_file` and `label_file`.

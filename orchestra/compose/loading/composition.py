@@ -14,12 +14,13 @@ from orchestra.compose.loading.env_files import read_variables
 from orchestra.compose.loading.host_paths import resolve_paths
 from orchestra.compose.loading.interpolation import interpolate_tree, lookup_in
 from orchestra.compose.loading.merging import apply_resets, merge, without_replaced_items
-from orchestra.compose.loading.nodes import Node, count_copy_against_limits
+from orchestra.compose.loading.nodes import count_copy_against_limits
 from orchestra.compose.loading.schema import EXTENDS, INCLUDES
 from orchestra.compose.loading.short_syntax import expand_short_syntax
 from orchestra.compose.loading.value_types import Decoding, ValueType
 from orchestra.compose.loading.yaml_documents import ComposeDocument, Resets, parse_documents
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Location, TreeNode
 
 # The maximum depth of `include`, and of `extends`.
 CHAIN_MAX = 32
@@ -47,7 +48,7 @@ class _ServiceScope:
     # The directory against which the `file` of an `extends` is resolved.
     directory: str
     # A service is replaced here once its `extends` has been applied.
-    services: dict[str, Node]
+    services: dict[str, TreeNode]
     # The keys of the file that have the tag `!reset` or `!override`.
     resets: Resets
 
@@ -77,10 +78,10 @@ class Composer:
         # The variables that hold the content of secrets and configs, also those of included projects.
         self.content_variables: dict[str, str] = {}
 
-    def compose(self, files: Sequence[ComposeFile]) -> Node:
+    def compose(self, files: Sequence[ComposeFile]) -> TreeNode:
         """Returns the merged files in long syntax, with defaults and absolute paths."""
         context = self._context
-        root = Node({}, Location(context.file_name(files[0].path)))
+        root = TreeNode({}, Location(context.file_name(files[0].path)))
         for file in files:
             for document in file.documents:
                 tree = self._apply_includes(self._expand(document), document.resets, file.path)
@@ -94,25 +95,25 @@ class Composer:
                     self._add_content_variable(name, self._environment[name], resource.location)
         return root
 
-    def _expand(self, document: ComposeDocument) -> Node:
+    def _expand(self, document: ComposeDocument) -> TreeNode:
         """Returns a document's tree with its variables substituted, in long syntax."""
         self._context.count_against_limits(document.root.location, values=_VALUES_PER_DOCUMENT)
         tree = interpolate_tree(self._context, document.root, self._lookup)
         self._context.raise_errors()
         return without_replaced_items(self._context, expand_short_syntax(self._context, tree))
 
-    def _merge_document(self, earlier: Node, tree: Node, resets: Resets) -> Node:
+    def _merge_document(self, earlier: TreeNode, tree: TreeNode, resets: Resets) -> TreeNode:
         if not earlier.members:
             return without_replaced_items(self._context, tree)
         # Each document takes time in proportion to everything before it.
         count_copy_against_limits(self._context, earlier, tree.location)
         return without_replaced_items(self._context, merge(apply_resets(earlier, resets), tree))
 
-    def _check(self, value_type: ValueType, node: Node, path: KeyPath) -> None:
+    def _check(self, value_type: ValueType, node: TreeNode, path: KeyPath) -> None:
         Decoding(self._context).convert(value_type, node, path)
         self._context.raise_errors()
 
-    def _local_path(self, name: Node, directory: str, path: KeyPath) -> str:
+    def _local_path(self, name: TreeNode, directory: str, path: KeyPath) -> str:
         text = name.text or ""
         if _REMOTE_FILE.match(text):
             self._context.fail(name.location, "remote files are not supported: download the file first", path)
@@ -123,7 +124,7 @@ class Composer:
             message = f"included projects give different values to {name}, which a secret or a config reads"
             self._context.error(location, message)
 
-    def _apply_includes(self, tree: Node, resets: Resets, file: str) -> Node:
+    def _apply_includes(self, tree: TreeNode, resets: Resets, file: str) -> TreeNode:
         includes = tree.member("include")
         tree = tree.without("include")
         if includes.value is None:
@@ -139,7 +140,7 @@ class Composer:
             )
         return tree
 
-    def _load_included(self, include: Node, including_file: str, path: KeyPath) -> Node:
+    def _load_included(self, include: TreeNode, including_file: str, path: KeyPath) -> TreeNode:
         context = self._context
         paths = [self._local_path(name, self._directory, path) for name in include.member("path").items]
         if not paths:
@@ -169,7 +170,7 @@ class Composer:
             self._add_content_variable(name, value, include.location)
         return included
 
-    def _apply_extends(self, tree: Node, resets: Resets, file: str) -> Node:
+    def _apply_extends(self, tree: TreeNode, resets: Resets, file: str) -> TreeNode:
         services = tree.member("services")
         if not services.is_mapping:
             return tree
@@ -177,7 +178,7 @@ class Composer:
         extended = {name: self._extend(scope, name, ()) for name in services.members}
         return tree.with_members({"services": services.derive(extended)})
 
-    def _extend(self, scope: _ServiceScope, name: str, chain: tuple[tuple[str, str], ...]) -> Node:
+    def _extend(self, scope: _ServiceScope, name: str, chain: tuple[tuple[str, str], ...]) -> TreeNode:
         """Returns a service merged over the service that it extends.
 
         `chain` has the file and the name of each service whose `extends` has led to this service.
@@ -209,14 +210,14 @@ class Composer:
         service_resets = scope.resets.get("services")
         resets = service_resets.get(name, False) if isinstance(service_resets, dict) else False
         merged = merge(apply_resets(base, resets), service.without("extends"), ("services", name))
-        scope.services[name] = Node(merged.value, service.location)
+        scope.services[name] = TreeNode(merged.value, service.location)
         return scope.services[name]
 
     def _extended_file(self, file: str, named_at: Location, path: KeyPath) -> _ServiceScope:
         """Loads the services of a file that `extends` names. The rest of that file is ignored."""
         if file not in self._extended_files:
             context = self._context
-            root = Node({}, named_at)
+            root = TreeNode({}, named_at)
             resets: Resets = {}
             for document in parse_file(context, file, named_at, path).documents:
                 resets = document.resets

@@ -10,9 +10,9 @@ from typing import NoReturn
 
 from orchestra.compose.loading.paths import Paths
 from orchestra.compose.loading.readers import STANDARD_INPUT, Reader
-from orchestra.compose.project import ComposeError, KeyPath, Location, Problem
+from orchestra.compose.project import ComposeError, KeyPath, Problem
 from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.syntax.tree import Location, Unreadable
 
 ERRORS_MAX = 50
 WARNINGS_MAX = 200

@@ -8,19 +8,20 @@ from collections.abc import Mapping
 from functools import partial
 
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node, Rewrite, Template, rewrite
+from orchestra.compose.loading.nodes import Rewrite, rewrite
 from orchestra.compose.loading.paths import clean_unix_path
 from orchestra.compose.loading.scalars import as_boolean
 from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Template, TreeNode
 
 # The keys of a service whose value may be "service:NAME".
 _SHARED_NAMESPACES = ("network_mode", "ipc", "pid", "uts")
 
 
-def set_defaults(context: LoadContext, root: Node, environment: Mapping[str, str]) -> Node:
+def set_defaults(context: LoadContext, root: TreeNode, environment: Mapping[str, str]) -> TreeNode:
     """Adds default values, and gives variables without a value the value that they have in `environment`."""
 
-    def inherit(node: Node, path: KeyPath) -> Node:
+    def inherit(node: TreeNode, path: KeyPath) -> TreeNode:
         value = environment.get(str(path[-1]))
         if node.value is not None or value is None:
             return node
@@ -42,22 +43,22 @@ def set_defaults(context: LoadContext, root: Node, environment: Mapping[str, str
     return root
 
 
-def _with_defaults(defaults: Mapping[str, Template], node: Node, path: KeyPath) -> Node:
+def _with_defaults(defaults: Mapping[str, Template], node: TreeNode, path: KeyPath) -> TreeNode:
     return node.with_defaults(defaults)
 
 
-def _with_device_count(request: Node, path: KeyPath) -> Node:
+def _with_device_count(request: TreeNode, path: KeyPath) -> TreeNode:
     return request if "device_ids" in request.members else request.with_defaults({"count": "all"})
 
 
-def _with_secret_target(secret: Node, path: KeyPath) -> Node:
+def _with_secret_target(secret: TreeNode, path: KeyPath) -> TreeNode:
     return secret.with_defaults({"target": f"/run/secrets/{secret.member('source').text}"})
 
 
-def normalize(context: LoadContext, root: Node, project_name: str) -> Node:
+def normalize(context: LoadContext, root: TreeNode, project_name: str) -> TreeNode:
     """Adds the default network, the dependencies that other keys imply, and Docker's names of resources."""
 
-    def with_name(resource: Node, path: KeyPath) -> Node:
+    def with_name(resource: TreeNode, path: KeyPath) -> TreeNode:
         if resource.value is None:
             resource = resource.derive({})
         is_external = as_boolean(resource.member("external").value)
@@ -75,7 +76,7 @@ def normalize(context: LoadContext, root: Node, project_name: str) -> Node:
     return root
 
 
-def _normalize_service(context: LoadContext, service: Node, path: KeyPath) -> Node:
+def _normalize_service(context: LoadContext, service: TreeNode, path: KeyPath) -> TreeNode:
     if not service.is_mapping:
         return service
     for key in ("deploy", "develop"):
@@ -102,10 +103,10 @@ def _normalize_service(context: LoadContext, service: Node, path: KeyPath) -> No
     return service.with_members(changes)
 
 
-def _implied_dependencies(service: Node) -> dict[str, Node]:
-    dependencies: dict[str, Node] = {}
+def _implied_dependencies(service: TreeNode) -> dict[str, TreeNode]:
+    dependencies: dict[str, TreeNode] = {}
 
-    def add(name: str, cause: Node, *, restart: bool) -> None:
+    def add(name: str, cause: TreeNode, *, restart: bool) -> None:
         settings: Template = {"condition": "service_started", "restart": restart, "required": True}
         dependencies.setdefault(name, cause.derive(settings))
 
@@ -122,7 +123,7 @@ def _implied_dependencies(service: Node) -> dict[str, Node]:
     return dependencies
 
 
-def _normalize_build(build: Node, path: KeyPath) -> Node:
+def _normalize_build(build: TreeNode, path: KeyPath) -> TreeNode:
     if "dockerfile_inline" not in build.members:
         build = build.with_defaults({"dockerfile": "Dockerfile"})
     arguments = build.member("args")
@@ -133,5 +134,5 @@ def _normalize_build(build: Node, path: KeyPath) -> Node:
     return build.with_members({"args": arguments.derive(with_values)})
 
 
-def _clean_target(target: Node, path: KeyPath) -> Node:
+def _clean_target(target: TreeNode, path: KeyPath) -> TreeNode:
     return target.derive(clean_unix_path(target.text)) if target.text else target

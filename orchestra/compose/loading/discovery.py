@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from orchestra.compose.loading.context import NOWHERE, LoadContext
 from orchestra.compose.loading.env_files import read_variables
 from orchestra.compose.loading.readers import STANDARD_INPUT
-from orchestra.compose.project import Location
+from orchestra.objects.syntax.tree import Location
 
 # Both are in the order of preference.
 DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")

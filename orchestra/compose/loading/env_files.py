@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 
 from orchestra.compose.loading.context import LoadContext
 from orchestra.compose.loading.interpolation import Lookup, interpolate
-from orchestra.compose.project import Location
 from orchestra.objects.syntax import invisible
+from orchestra.objects.syntax.tree import Location
 from orchestra.objects.syntax.yaml_errors import explain_foreign_syntax
 
 _SPACE = r"[ \t\v\f\x85\xa0]"

@@ -5,16 +5,17 @@ directory if it is included or extended.
 """
 
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node, rewrite
+from orchestra.compose.loading.nodes import rewrite
 from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import TreeNode
 
 _REMOTE_PREFIXES = ("service:", "github.com/", "git@")
 
 
-def resolve_paths(context: LoadContext, root: Node, directory: str) -> Node:
+def resolve_paths(context: LoadContext, root: TreeNode, directory: str) -> TreeNode:
     """Returns a tree in which the paths of this machine are absolute."""
 
-    def host_path(node: Node, path: KeyPath) -> Node:
+    def host_path(node: TreeNode, path: KeyPath) -> TreeNode:
         if node.text is None:
             return node
         context.count_against_limits(node.location, characters=len(directory))
@@ -23,19 +24,19 @@ def resolve_paths(context: LoadContext, root: Node, directory: str) -> Node:
             context.relative_paths[resolved] = node.text
         return node.derive(resolved)
 
-    def build_context(node: Node, path: KeyPath) -> Node:
+    def build_context(node: TreeNode, path: KeyPath) -> TreeNode:
         text = node.text or ""
         return node if "://" in text or text.startswith(_REMOTE_PREFIXES) else host_path(node, path)
 
-    def watched_path(node: Node, path: KeyPath) -> Node:
+    def watched_path(node: TreeNode, path: KeyPath) -> TreeNode:
         return host_path(node, path) if node.text else node
 
-    def mount(node: Node, path: KeyPath) -> Node:
+    def mount(node: TreeNode, path: KeyPath) -> TreeNode:
         if node.member("type").text != "bind" or "source" not in node.members:
             return node
         return node.with_members({"source": host_path(node.member("source"), path)})
 
-    def volume(node: Node, path: KeyPath) -> Node:
+    def volume(node: TreeNode, path: KeyPath) -> TreeNode:
         """Resolves the directory of a named volume that is really a bind mount."""
         options = node.member("driver_opts")
         is_bind = node.member("driver").text == "local" and options.member("o").text == "bind"

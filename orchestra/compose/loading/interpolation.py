@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 from typing import TypeAlias
 
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Location, TreeNode
 
 NESTING_MAX = 20
 
@@ -34,7 +34,7 @@ def lookup_in(context: LoadContext, environment: Mapping[str, str]) -> Lookup:
     return lambda name: environment.get(name, by_upper_case.get(name.upper()))
 
 
-def interpolate_tree(context: LoadContext, node: Node, lookup: Lookup, path: KeyPath = ()) -> Node:
+def interpolate_tree(context: LoadContext, node: TreeNode, lookup: Lookup, path: KeyPath = ()) -> TreeNode:
     """Substitutes the variables in all strings of a tree, but not in its keys."""
     if isinstance(node.value, dict):
         members = node.value.items()

@@ -10,9 +10,10 @@ from functools import partial
 from typing import TypeAlias
 
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node, rewrite
+from orchestra.compose.loading.nodes import rewrite
 from orchestra.compose.loading.yaml_documents import Resets
 from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import TreeNode
 
 # The keys of a service whose value is replaced as a whole, even by null.
 _REPLACED = (("command",), ("entrypoint",), ("healthcheck", "test"))
@@ -28,7 +29,7 @@ _WITH_NULL_VALUES = (
 )
 
 
-def apply_resets(node: Node, resets: Resets | bool) -> Node:
+def apply_resets(node: TreeNode, resets: Resets | bool) -> TreeNode:
     """Removes the keys of an earlier tree that a later file has tagged with `!reset` or `!override`."""
     if not isinstance(resets, dict) or not resets or not node.is_mapping:
         return node
@@ -37,10 +38,10 @@ def apply_resets(node: Node, resets: Resets | bool) -> Node:
         below = resets.get(key, False)
         if below is not True:
             members[key] = apply_resets(member, below)
-    return Node(members, node.location)
+    return TreeNode(members, node.location)
 
 
-def merge(base: Node, override: Node, path: KeyPath = ()) -> Node:
+def merge(base: TreeNode, override: TreeNode, path: KeyPath = ()) -> TreeNode:
     """Returns the result of an override. If the types differ, the override wins, and `schema` reports it."""
     in_service = path[2:] if path[:1] == ("services",) else ()
     if in_service in _REPLACED or in_service[:-1] in _WITH_NULL_VALUES:
@@ -53,7 +54,7 @@ def merge(base: Node, override: Node, path: KeyPath = ()) -> Node:
         members = dict(base.members)
         for key, member in override.members.items():
             members[key] = merge(members[key], member, (*path, key)) if key in members else member
-        return Node(members, base.location)
+        return TreeNode(members, base.location)
     if not (base.is_list and override.is_list):
         return override
     if path[:1] == ("networks",) and path[2:] == ("ipam", "config"):
@@ -65,16 +66,16 @@ def merge(base: Node, override: Node, path: KeyPath = ()) -> Node:
         if value not in present:
             present.add(value)
             items.append(item)
-    return Node(items, base.location)
+    return TreeNode(items, base.location)
 
 
-def _has_other_driver(base: Node, override: Node) -> bool:
+def _has_other_driver(base: TreeNode, override: TreeNode) -> bool:
     """Whether an override names another logging driver, for which the base's options make no sense."""
     drivers = (base.member("driver").text, override.member("driver").text)
     return None not in drivers and drivers[0] != drivers[1]
 
 
-def _merge_address_pools(base: Node, override: Node) -> Node:
+def _merge_address_pools(base: TreeNode, override: TreeNode) -> TreeNode:
     """Returns only the override's pools. Each is merged over the base's pool with the same subnet."""
     by_subnet = {pool.member("subnet").text: pool for pool in base.items}
     pools = []
@@ -84,27 +85,27 @@ def _merge_address_pools(base: Node, override: Node) -> Node:
     return override.derive(pools)
 
 
-def _whole_value(node: Node) -> str:
+def _whole_value(node: TreeNode) -> str:
     """Returns a text that is equal for equal trees, whatever their locations."""
     return json.dumps(node.plain(), sort_keys=True)
 
 
-def _name(item: Node) -> Hashable:
+def _name(item: TreeNode) -> Hashable:
     """Identifies a string by the part before any "=", so that `ndots=2` replaces `ndots=1`."""
     return item if item.text is None else item.text.partition("=")[0]
 
 
-def _scalar(item: Node) -> Hashable:
+def _scalar(item: TreeNode) -> Hashable:
     """Identifies a scalar by its text, so that `80` and `"80"` are the same item."""
     return item if item.is_mapping or item.is_list else str(item.value)
 
 
-def _member(key: str, item: Node) -> Hashable:
+def _member(key: str, item: TreeNode) -> Hashable:
     """Identifies a mapping by the value of one key."""
     return item.member(key).text or item
 
 
-def _port(item: Node) -> Hashable:
+def _port(item: TreeNode) -> Hashable:
     """Identifies a port by its address, its two port numbers and its protocol."""
     if "target" not in item.members:
         return item
@@ -112,14 +113,14 @@ def _port(item: Node) -> Hashable:
     return tuple(_scalar(item.members[key]) if key in item.members else defaults[key] for key in defaults)
 
 
-def _file_target(directory: str, item: Node) -> Hashable:
+def _file_target(directory: str, item: TreeNode) -> Hashable:
     """Identifies a secret or a config by its path in the container, whose default is in `directory`."""
     source = item.member("source").text
     return item.member("target").text or (f"{directory}/{source}" if source else item)
 
 
 # Returns what identifies an item of a list. An invalid item is identified by its node, so that it is kept.
-_Identity: TypeAlias = Callable[[Node], Hashable]
+_Identity: TypeAlias = Callable[[TreeNode], Hashable]
 
 # The lists of a service in which a later item replaces an earlier one with the same identity.
 _IDENTITIES: dict[str, _Identity] = {
@@ -144,15 +145,15 @@ _IDENTITIES: dict[str, _Identity] = {
 }
 
 
-def without_replaced_items(context: LoadContext, root: Node) -> Node:
+def without_replaced_items(context: LoadContext, root: TreeNode) -> TreeNode:
     """Applies the rule that, for example, a later volume replaces an earlier one with the same target."""
     for pattern, identity in _IDENTITIES.items():
         root = rewrite(context, root, f"services.*.{pattern}", partial(_last_of_each, identity))
     return root
 
 
-def _last_of_each(identity: _Identity, node: Node, path: KeyPath) -> Node:
+def _last_of_each(identity: _Identity, node: TreeNode, path: KeyPath) -> TreeNode:
     if len(node.items) < 2:
         return node
     # A replacement takes the position of the item that it replaces.
-    return Node(list({identity(item): item for item in node.items}.values()), node.location)
+    return TreeNode(list({identity(item): item for item in node.items}.values()), node.location)

@@ -2,8 +2,8 @@
 
 import re
 
-from orchestra.compose.loading.nodes import Template
 from orchestra.compose.loading.paths import clean_unix_path
+from orchestra.objects.syntax.tree import Template
 
 # One letter before a colon is always a Windows drive, even on Linux.
 _DRIVE = r"[^\W\d_]:"

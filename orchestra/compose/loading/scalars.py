@@ -9,7 +9,7 @@ import ipaddress
 import re
 from decimal import Decimal
 
-from orchestra.compose.loading.nodes import Scalar
+from orchestra.objects.syntax.tree import Scalar
 from orchestra.objects.syntax.yaml_reader import plain_value
 
 _YAML_1_1_BOOLEANS = {"y": True, "yes": True, "on": True, "n": False, "no": False, "off": False}

@@ -10,7 +10,6 @@ from typing import Required, TypedDict, cast
 
 from orchestra.compose import model
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node
 from orchestra.compose.loading.ports import PORT_MAX
 from orchestra.compose.loading.scalars import as_boolean, is_ip_address
 from orchestra.compose.loading.value_types import (
@@ -32,7 +31,8 @@ from orchestra.compose.loading.value_types import (
     string,
     string_or_integer,
 )
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Location, TreeNode
 
 
 class EnvFile(TypedDict, total=False):
@@ -49,7 +49,7 @@ class DecodedService(model.Service, total=False):
     label_file: list[str]
 
 
-def decode(context: LoadContext, root: Node) -> tuple[model.Model, dict[KeyPath, Location]]:
+def decode(context: LoadContext, root: TreeNode) -> tuple[model.Model, dict[KeyPath, Location]]:
     """Returns the model of a tree, and the location of each value. Raises ComposeError."""
     decoding = Decoding(context)
     decoded = decoding.convert(PROJECT, root, ())
@@ -57,64 +57,64 @@ def decode(context: LoadContext, root: Node) -> tuple[model.Model, dict[KeyPath,
     return cast("model.Model", decoded), decoding.locations
 
 
-def _health_check_test(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _health_check_test(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     return _STRINGS(decoding, node if node.text is None else node.derive(["CMD-SHELL", node]), path)
 
 
-def _device_count(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _device_count(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     return -1 if (node.text or "").lower() == "all" else _INTEGER(decoding, node, path)
 
 
-def _ulimit(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _ulimit(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     if node.is_mapping:
         return ULIMIT(decoding, node, path)
     return _INTEGER(decoding, node, path) or {}
 
 
-def _extra_hosts(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _extra_hosts(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     if node.is_list:
         in_order = sorted(node.items, key=lambda item: item.text or "")
         node = node.derive(in_order)
     return _UNIQUE_STRINGS(decoding, node, path)
 
 
-def _ssh_keys(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _ssh_keys(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     _STRING_MAP(decoding, node, path)
     return [f"{name}={file.text}" if file.text else name for name, file in node.members.items()]
 
 
-def _provider_option(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _provider_option(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     return list_of(scalar_as_string)(decoding, node if node.is_list else node.derive([node]), path)
 
 
-def _create_host_path(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _create_host_path(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     """Returns None for true, which is the default, so that the model leaves the key out."""
     return None if boolean(decoding, node, path) else False
 
 
-def _ignored(reason: str, decoding: Decoding, node: Node, path: KeyPath) -> None:
+def _ignored(reason: str, decoding: Decoding, node: TreeNode, path: KeyPath) -> None:
     string(decoding, node, path)
     decoding.context.warn(node.location, reason, path)
 
 
-def _count_or_ids(request: Node) -> None:
+def _count_or_ids(request: TreeNode) -> None:
     if "count" in request.members and "device_ids" in request.members:
         raise ValueError('has both "count" and "device_ids": keep one')
 
 
-def _bind_has_source(mount: Node) -> None:
+def _bind_has_source(mount: TreeNode) -> None:
     if mount.member("type").text == "bind" and "source" not in mount.members:
         raise ValueError('a bind mount needs the key "source"')
 
 
-def _external_volume(volume: Node) -> None:
+def _external_volume(volume: TreeNode) -> None:
     if as_boolean(volume.member("external").value):
         for key in volume.members:
             if key in ("driver", "driver_opts", "labels"):
                 raise ValueError(f'an external volume exists already, so it cannot have "{key}"')
 
 
-def _one_source(sources: tuple[str, ...], resource: Node) -> None:
+def _one_source(sources: tuple[str, ...], resource: TreeNode) -> None:
     given = [key for key in sources if key in resource.members]
     if len(given) > 1:
         raise ValueError(f'has both "{given[0]}" and "{given[1]}": keep one')

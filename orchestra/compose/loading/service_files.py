@@ -11,7 +11,8 @@ from orchestra.compose.loading.context import LoadContext
 from orchestra.compose.loading.env_files import parse_env_file, parse_raw_env_file
 from orchestra.compose.loading.schema import DecodedService
 from orchestra.compose.model import Model
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Location
 
 _PARSERS = {"": parse_env_file, ".env": parse_env_file, "raw": parse_raw_env_file}
 

@@ -11,18 +11,19 @@ from typing import TypeAlias
 
 from orchestra.compose.loading.context import LoadContext
 from orchestra.compose.loading.mounts import parse_device, parse_mount
-from orchestra.compose.loading.nodes import Node, Template, count_copy_against_limits, rewrite
+from orchestra.compose.loading.nodes import count_copy_against_limits, rewrite
 from orchestra.compose.loading.ports import parse_port
 from orchestra.compose.loading.scalars import as_text
 from orchestra.compose.project import KeyPath
+from orchestra.objects.syntax.tree import Template, TreeNode
 
 # The model's entry for one port has about this many values.
 _VALUES_PER_PORT = 4
 
-_Expansion: TypeAlias = Callable[[LoadContext, Node, KeyPath], Node]
+_Expansion: TypeAlias = Callable[[LoadContext, TreeNode, KeyPath], TreeNode]
 
 
-def expand_short_syntax(context: LoadContext, root: Node) -> Node:
+def expand_short_syntax(context: LoadContext, root: TreeNode) -> TreeNode:
     """Returns a file's tree in long syntax."""
     for expand, patterns in _EXPANSIONS:
         for pattern in patterns:
@@ -30,7 +31,7 @@ def expand_short_syntax(context: LoadContext, root: Node) -> Node:
     return root
 
 
-def _strings(context: LoadContext, node: Node, path: KeyPath) -> list[tuple[str, Node]]:
+def _strings(context: LoadContext, node: TreeNode, path: KeyPath) -> list[tuple[str, TreeNode]]:
     """Returns the strings of a list with their nodes, and reports any other item."""
     strings = []
     for index, item in enumerate(node.items):
@@ -42,16 +43,16 @@ def _strings(context: LoadContext, node: Node, path: KeyPath) -> list[tuple[str,
     return strings
 
 
-def _string_as_list(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _string_as_list(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     return node if node.text is None else node.derive([node])
 
 
-def _string_under(key: str, context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _string_under(key: str, context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Turns a string into a mapping with one key, such as `build: .` into `build: {context: .}`."""
     return node if node.text is None else node.derive({key: node})
 
 
-def _pairs(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _pairs(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Turns a list of `KEY=VALUE` into a mapping. A key without "=" gets null."""
     if not node.is_list:
         return node
@@ -62,7 +63,7 @@ def _pairs(context: LoadContext, node: Node, path: KeyPath) -> Node:
     return node.derive(members)
 
 
-def _variables(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _variables(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Like `_pairs`, for environment variables, where `NAME = value` is an error."""
     variables = _pairs(context, node, path)
     if node.is_list:
@@ -72,14 +73,14 @@ def _variables(context: LoadContext, node: Node, path: KeyPath) -> Node:
     return variables
 
 
-def _names(settings: Template, context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _names(settings: Template, context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Turns a list of names into a mapping that gives each name the same settings."""
     if not node.is_list:
         return node
     return node.derive({name: item.derive(settings) for name, item in _strings(context, node, path)})
 
 
-def _ports(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _ports(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     if not node.is_list:
         return node
     ports = []
@@ -97,7 +98,7 @@ def _ports(context: LoadContext, node: Node, path: KeyPath) -> Node:
     return node.derive(ports)
 
 
-def _mount(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _mount(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     if node.text is None:
         return node
     mount, unknown_options = parse_mount(node.text)
@@ -106,19 +107,19 @@ def _mount(context: LoadContext, node: Node, path: KeyPath) -> Node:
     return node.derive(mount)
 
 
-def _device(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _device(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     return node if node.text is None else node.derive(parse_device(node.text))
 
 
-def _gpus(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _gpus(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     return node.derive([{"count": "all"}]) if node.text == "all" else node
 
 
-def _extra_hosts(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _extra_hosts(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Turns every form of `extra_hosts` into a list of `HOST=ADDRESS`."""
     if not node.is_list and not node.is_mapping:
         return node
-    entries: list[tuple[str, str, Node]] = []
+    entries: list[tuple[str, str, TreeNode]] = []
     for text, item in _strings(context, node, path):
         host, separator, addresses = text.partition("=" if "=" in text else ":")
         if not separator:
@@ -140,16 +141,16 @@ def _extra_hosts(context: LoadContext, node: Node, path: KeyPath) -> Node:
     return node.derive(hosts)
 
 
-def _without_blanks(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _without_blanks(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Drops empty items, so that `dns: ${DNS:-}` means no server."""
     return node.derive([item for item in node.items if item.value != ""]) if node.is_list else node
 
 
-def _boolean_as_text(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _boolean_as_text(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     return node.derive(as_text(node.value)) if isinstance(node.value, bool) else node
 
 
-def _external(context: LoadContext, node: Node, path: KeyPath) -> Node:
+def _external(context: LoadContext, node: TreeNode, path: KeyPath) -> TreeNode:
     """Turns the obsolete `external: {name: NAME}` into `external: true` and `name: NAME`."""
     external = node.member("external")
     if not external.is_mapping:

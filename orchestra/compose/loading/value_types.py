@@ -14,12 +14,12 @@ from typing import TypeAlias
 
 from orchestra.compose.loading.commands import split_command
 from orchestra.compose.loading.context import LoadContext, suggestion
-from orchestra.compose.loading.nodes import Node
 from orchestra.compose.loading.scalars import Timestamp, as_boolean, as_text
 from orchestra.compose.loading.selection import RESOURCE_KINDS
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
 from orchestra.compose.units import parse_duration, parse_size
 from orchestra.objects.syntax import invisible
+from orchestra.objects.syntax.tree import Location, TreeNode
 from orchestra.objects.times import format_duration
 
 _INT64_MAX = 2**63 - 1
@@ -39,7 +39,7 @@ class Decoding:
     # Where each converted value was written.
     locations: dict[KeyPath, Location] = field(default_factory=dict)
 
-    def convert(self, value_type: "ValueType", node: Node, path: KeyPath) -> object:
+    def convert(self, value_type: "ValueType", node: TreeNode, path: KeyPath) -> object:
         """Returns a node's value for the model. It reports an invalid node, and returns None for it."""
         self.locations[path] = node.location
         try:
@@ -49,10 +49,10 @@ class Decoding:
             return None
 
 
-ValueType: TypeAlias = Callable[[Decoding, Node, KeyPath], object]
+ValueType: TypeAlias = Callable[[Decoding, TreeNode, KeyPath], object]
 
 
-def _wrong_type(expected: str, node: Node) -> ValueError:
+def _wrong_type(expected: str, node: TreeNode) -> ValueError:
     if node.value is None:
         return ValueError(f"is empty, but must be {expected}")
     if isinstance(node.value, dict | list):
@@ -62,7 +62,7 @@ def _wrong_type(expected: str, node: Node) -> ValueError:
     return ValueError(f"must be {expected}, not {as_text(node.value)}")
 
 
-def string(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def string(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     if isinstance(node.value, int | float | Timestamp):
         raise ValueError("must be a string: put it in quotes")
     if node.text is None:
@@ -70,11 +70,11 @@ def string(decoding: Decoding, node: Node, path: KeyPath) -> str:
     return node.text
 
 
-def string_or_integer(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def string_or_integer(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     return str(node.value) if type(node.value) is int else string(decoding, node, path)
 
 
-def scalar_as_string(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def scalar_as_string(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     """Accepts any scalar, such as the value of a label. Null becomes the empty string."""
     if isinstance(node.value, dict | list):
         raise _wrong_type("a string, a number or a boolean", node)
@@ -85,7 +85,7 @@ def scalar_as_string(decoding: Decoding, node: Node, path: KeyPath) -> str:
     return text
 
 
-def boolean(decoding: Decoding, node: Node, path: KeyPath) -> bool:
+def boolean(decoding: Decoding, node: TreeNode, path: KeyPath) -> bool:
     value = as_boolean(node.value)
     if value is None:
         raise _wrong_type("true or false", node)
@@ -93,7 +93,7 @@ def boolean(decoding: Decoding, node: Node, path: KeyPath) -> bool:
 
 
 def integer(minimum: int = -_INT64_MAX, maximum: int = _INT64_MAX) -> ValueType:
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> int:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> int:
         value = node.value
         is_number = isinstance(value, int | float) and not isinstance(value, bool)
         if not is_number and not (isinstance(value, str) and _INTEGER.fullmatch(value)):
@@ -110,7 +110,7 @@ def integer(minimum: int = -_INT64_MAX, maximum: int = _INT64_MAX) -> ValueType:
     return convert
 
 
-def fraction(decoding: Decoding, node: Node, path: KeyPath) -> float:
+def fraction(decoding: Decoding, node: TreeNode, path: KeyPath) -> float:
     """Accepts a number such as `cpus: 0.5`. Docker Compose keeps it with the precision of 32 bits."""
     text = "" if isinstance(node.value, dict | list) else as_text(node.value)
     if not _DECIMAL.fullmatch(text) or math.fabs(float(text)) > _FLOAT32_MAX:
@@ -124,19 +124,19 @@ def fraction(decoding: Decoding, node: Node, path: KeyPath) -> float:
     )
 
 
-def duration(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def duration(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     if node.text is None:
         raise _wrong_type("a duration with a unit, such as 30s", node)
     return format_duration(parse_duration(node.text))
 
 
-def size(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def size(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     if node.value is None or isinstance(node.value, dict | list | bool):
         raise _wrong_type("a size such as 512m", node)
     return str(parse_size(as_text(node.value)))
 
 
-def file_mode(decoding: Decoding, node: Node, path: KeyPath) -> str:
+def file_mode(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
     if node.text is not None and re.fullmatch("[0-7]{1,20}", node.text):
         return f"0{int(node.text, 8):o}"
     if type(node.value) is not int or node.value < 0:
@@ -144,7 +144,7 @@ def file_mode(decoding: Decoding, node: Node, path: KeyPath) -> str:
     return f"0{node.value:o}"
 
 
-def command(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def command(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     """Accepts a list of words, or a string that is split into words."""
     if node.is_list:
         return list_of(string)(decoding, node, path)
@@ -162,7 +162,7 @@ def command(decoding: Decoding, node: Node, path: KeyPath) -> object:
 
 
 def one_of(*choices: str) -> ValueType:
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> str:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
         if node.text is None or node.text not in choices:
             raise _wrong_type(f"{', '.join(choices[:-1])} or {choices[-1]}", node)
         return node.text
@@ -173,7 +173,7 @@ def one_of(*choices: str) -> ValueType:
 def matching(is_valid: Callable[[str], object], expected: str) -> ValueType:
     """Returns the type of the strings that pass a test. `expected` describes them."""
 
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> str:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> str:
         text = string(decoding, node, path)
         if not is_valid(text):
             raise _wrong_type(expected, node)
@@ -183,7 +183,7 @@ def matching(is_valid: Callable[[str], object], expected: str) -> ValueType:
 
 
 def nullable(value_type: ValueType) -> ValueType:
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> object:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
         return None if node.value is None else value_type(decoding, node, path)
 
     return convert
@@ -192,7 +192,7 @@ def nullable(value_type: ValueType) -> ValueType:
 def list_of(item_type: ValueType, *, unique: bool = False) -> ValueType:
     """Returns the type of a list. With `unique`, a repeated string is an error."""
 
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> list[object]:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> list[object]:
         if not node.is_list:
             raise _wrong_type('a list whose entries begin with "- "', node)
         if unique:
@@ -202,7 +202,7 @@ def list_of(item_type: ValueType, *, unique: bool = False) -> ValueType:
     return convert
 
 
-def _check_unique(decoding: Decoding, node: Node, path: KeyPath) -> None:
+def _check_unique(decoding: Decoding, node: TreeNode, path: KeyPath) -> None:
     seen = set[str]()
     for index, item in enumerate(node.items):
         if item.text in seen:
@@ -214,7 +214,7 @@ def _check_unique(decoding: Decoding, node: Node, path: KeyPath) -> None:
 def mapping_of(value_type: ValueType, *, checks_names: bool = False) -> ValueType:
     """Returns the type of a mapping whose keys the user chooses, such as `services` or `labels`."""
 
-    def convert(decoding: Decoding, node: Node, path: KeyPath) -> dict[str, object]:
+    def convert(decoding: Decoding, node: TreeNode, path: KeyPath) -> dict[str, object]:
         if not node.is_mapping:
             raise _wrong_type("a mapping", node)
         values = {}
@@ -239,9 +239,9 @@ class Section:
     # For each key that the model has even if the file lacks it: a function that creates its default.
     always: Mapping[str, Callable[[], object]] = field(default_factory=dict)
     # Checks a rule about several keys, and raises ValueError if the mapping breaks it.
-    rule: Callable[[Node], None] | None = None
+    rule: Callable[[TreeNode], None] | None = None
 
-    def __call__(self, decoding: Decoding, node: Node, path: KeyPath) -> dict[str, object]:
+    def __call__(self, decoding: Decoding, node: TreeNode, path: KeyPath) -> dict[str, object]:
         if not node.is_mapping:
             raise _wrong_type("a mapping", node)
         values = {key: create() for key, create in self.always.items()}
@@ -267,7 +267,7 @@ class Section:
             return False
         return not value or (value_type, value) in ((size, "0"), (duration, "0s"))
 
-    def _unknown_key(self, key: str, member: Node, path: KeyPath) -> str:
+    def _unknown_key(self, key: str, member: TreeNode, path: KeyPath) -> str:
         """Returns the message for a key of the mapping at `path`, with advice for the common causes."""
         character = invisible.first_anywhere(key)
         if character:
@@ -281,7 +281,7 @@ class Section:
         return "unknown key" + suggestion(key, {**self.keys, "x-orchestra": None})
 
 
-def _extension(decoding: Decoding, node: Node, path: KeyPath) -> object:
+def _extension(decoding: Decoding, node: TreeNode, path: KeyPath) -> object:
     """Accepts anything, as the value of a key that begins with `x-`."""
     if node.is_mapping:
         return mapping_of(_extension)(decoding, node, path)

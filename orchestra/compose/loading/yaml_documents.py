@@ -14,11 +14,10 @@ from typing import Any, TypeAlias
 import yaml
 
 from orchestra.compose.loading.context import LoadContext
-from orchestra.compose.loading.nodes import Node, Scalar
 from orchestra.compose.loading.scalars import resolve_unquoted
-from orchestra.compose.project import KeyPath, Location
+from orchestra.compose.project import KeyPath
 from orchestra.objects.syntax import invisible
-from orchestra.objects.syntax.tree import Budget, Document, TreeNode, Unreadable
+from orchestra.objects.syntax.tree import Budget, Document, Location, Scalar, TreeNode, Unreadable
 from orchestra.objects.syntax.yaml_reader import (
     NON_STRING_TAGS,
     STANDARD_TAG,
@@ -42,7 +41,7 @@ Resets: TypeAlias = dict[str, "Resets | bool"]
 class ComposeDocument:
     """One YAML document of a Compose file. Values with the tag `!reset` are not in its tree."""
 
-    root: Node
+    root: TreeNode
     resets: Resets
 
 
@@ -64,12 +63,12 @@ class _WideAnchorLoader(yaml.SafeLoader):
 class _ComposeDialect(Dialect):
     def __init__(self, context: LoadContext, file: str) -> None:
         self._context = context
-        self._file = file
+        self.file = file
 
     def events(self, text: str, line_offset: int) -> Iterator[Any]:
         for number, event in enumerate(self._events_with_wide_anchors(text, line_offset)):
             if number % _EVENTS_PER_VALUE == 0:
-                location = Location(self._file, line_offset + event.start_mark.line + 1)
+                location = Location(self.file, line_offset + event.start_mark.line + 1)
                 self._context.count_against_limits(location, values=1)
             yield event
 
@@ -92,51 +91,51 @@ class _ComposeDialect(Dialect):
 
     def value(self, event: yaml.ScalarEvent, line: int) -> Scalar:
         is_unquoted = event.implicit[0]
-        if is_unquoted and (character := invisible.around_value(event.value)):
-            self._context.warn(Location(self._file, line), invisible.error_message(character))
+        character = invisible.around_value(event.value)
+        if is_unquoted and character:
+            self._context.warn(Location(self.file, line), invisible.error_message(character))
         if event.tag == STANDARD_TAG + "binary":
             raise Unreadable(line, "the tag !!binary is not supported: write the text itself")
         return resolve_unquoted(event.value) if is_unquoted or event.tag in _NON_STRING_TAGS else event.value
 
     def check_collection(self, tag: str | None, line: int) -> None:
-        """Allows any tag. `_convert_document` warns of unknown ones, with their paths."""
+        """Allows any tag. `_apply_tags` warns of unknown ones, with their paths."""
 
 
 def parse_documents(context: LoadContext, text: str, file: str) -> list[ComposeDocument]:
     """Returns the documents of a text, without empty ones. `file` is its name for messages."""
     documents = read_yaml(text, Budget(), _ComposeDialect(context, file))
-    return [_convert_document(context, document, file) for document in documents]
+    return [_apply_tags(context, document, file) for document in documents]
 
 
-def _convert_document(context: LoadContext, document: Document, file: str) -> ComposeDocument:
+def _apply_tags(context: LoadContext, document: Document, file: str) -> ComposeDocument:
+    """Reports a document's problems, counts it against the limits, and takes out the values with `!reset`."""
     if document.root is None:
         context.fail(Location(file, document.problems[-1].line), document.problems[-1].message)
     for problem in document.problems:
         context.error(Location(file, problem.line), problem.message, problem.path[:-1])
     resets: Resets = {}
 
-    def convert(tree: TreeNode, line: int, path: KeyPath) -> Node:
-        location = Location(file, line)
-        text_length = len(tree.value) if isinstance(tree.value, str) else sum(map(len, tree.members))
-        context.count_against_limits(location, values=1, characters=text_length)
-        if tree.tag not in ("", "!", _RESET, _OVERRIDE) and not tree.tag.startswith(STANDARD_TAG):
-            message = f'"{tree.tag}" is a YAML tag, and is ignored: a text that begins with "!" needs quotes'
-            context.warn(location, message, path)
-        if isinstance(tree.value, list):
-            kept = [item for item in tree.items if item.tag != _RESET]
-            items = [convert(item, item.line, (*path, index)) for index, item in enumerate(kept)]
-            return Node(items, location)
-        if not isinstance(tree.value, dict):
-            return Node(tree.value, location)
+    def visit(node: TreeNode, path: KeyPath) -> TreeNode:
+        text_length = len(node.value) if isinstance(node.value, str) else sum(map(len, node.members))
+        context.count_against_limits(node.location, values=1, characters=text_length)
+        if node.tag not in ("", "!", _RESET, _OVERRIDE) and not node.tag.startswith(STANDARD_TAG):
+            message = f'"{node.tag}" is a YAML tag, and is ignored: a text that begins with "!" needs quotes'
+            context.warn(node.location, message, path)
+        if node.is_list:
+            kept = [item for item in node.items if item.tag != _RESET]
+            return TreeNode([visit(item, (*path, index)) for index, item in enumerate(kept)], node.location)
+        if not node.is_mapping:
+            return node
         members = {}
-        for key, member in tree.members.items():
+        for key, member in node.members.items():
             if member.tag in (_RESET, _OVERRIDE):
                 _mark(resets, (*path, key))
             if member.tag != _RESET:
-                members[key] = convert(member, tree.keys[key], (*path, key))
-        return Node(members, location)
+                members[key] = visit(member, (*path, key))
+        return TreeNode(members, node.location)
 
-    root = convert(document.root, document.root.line, ())
+    root = visit(document.root, ())
     if not root.is_mapping:
         context.fail(root.location, 'a Compose file must be a mapping, with a key such as "services"')
     return ComposeDocument(root, resets)

@@ -11,7 +11,8 @@ from orchestra.compose.loading.mounts import parse_mount
 from orchestra.compose.loading.paths import Paths
 from orchestra.compose.loading.ports import parse_port
 from orchestra.compose.model import Model, Mount, Port, Service
-from orchestra.compose.project import Location, Problem, Project
+from orchestra.compose.project import Problem, Project
+from orchestra.objects.syntax.tree import Location
 
 _NO_FILE: Final = Location("")
 

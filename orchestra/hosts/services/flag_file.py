@@ -10,15 +10,9 @@ type. So the label `version: 1.10` keeps its zero.
 
 import json
 import sys
-from collections.abc import Iterator
 
-import yaml
-
-from orchestra.objects.syntax.settings import NULL, compose
-from orchestra.objects.syntax.tree import Unreadable
-
-# The most settings in a file. Without a limit, many YAML aliases of one large value would give a huge output.
-_KEYS_MAX = 200
+from orchestra.objects.syntax.settings import parse_settings
+from orchestra.objects.syntax.tree import TreeNode, Unreadable
 
 
 def parse_entries(text: str | bytes) -> list[tuple[int, str, object]]:
@@ -27,47 +21,31 @@ def parse_entries(text: str | bytes) -> list[tuple[int, str, object]]:
     Raises: Unreadable if the text is malformed. The error has the line number, but never quotes the text,
     because the file may contain secrets.
     """
-    root = compose(text.encode() if isinstance(text, str) else text)
-    if root is None or root.tag == NULL:
+    document = parse_settings(text.encode() if isinstance(text, str) else text)
+    root = document.root
+    if root is None:
         return []
-    if not isinstance(root, yaml.MappingNode) or len(root.value) > _KEYS_MAX:
-        raise Unreadable(
-            _line_number(root), 'expected one "FLAG: VALUE" for each setting, such as "name: pi1"'
-        )
-    return [(line, key, _setting_value(node)) for line, key, node in _mapping_entries(root)]
+    if not root.is_mapping:
+        raise Unreadable(root.line, 'expected one "FLAG: VALUE" for each setting, such as "name: pi1"')
+    if document.problems:
+        raise Unreadable(document.problems[0].line, document.problems[0].message)
+    return [(node.location.line, key, _setting_value(node)) for key, node in root.members.items()]
 
 
-def _line_number(node: yaml.Node) -> int:
-    return int(node.start_mark.line) + 1
-
-
-def _mapping_entries(node: yaml.MappingNode) -> Iterator[tuple[int, str, yaml.Node]]:
-    """Yields the line number, key and value of each entry of a mapping, and rejects duplicate keys."""
-    lines: dict[str, int] = {}
-    for key, value in node.value:
-        name = _scalar_text(key)
-        if name in lines:
-            raise Unreadable(_line_number(key), f"line {lines[name]} has the same key: remove one of them")
-        lines[name] = _line_number(key)
-        yield lines[name], name, value
-
-
-def _setting_value(node: yaml.Node) -> object:
+def _setting_value(node: TreeNode) -> object:
     """Returns a setting's value: None, a string, a list of strings or a dictionary of strings."""
-    if isinstance(node, yaml.MappingNode):
-        return {key: _scalar_text(value) for _, key, value in _mapping_entries(node)}
-    if isinstance(node, yaml.SequenceNode):
-        return [_scalar_text(each) for each in node.value]
-    return None if node.tag == NULL else _scalar_text(node)
+    if node.is_mapping:
+        return {key: _scalar_text(member) for key, member in node.members.items()}
+    if node.is_list:
+        return [_scalar_text(item) for item in node.items]
+    return node.text
 
 
-def _scalar_text(node: yaml.Node) -> str:
+def _scalar_text(node: TreeNode) -> str:
     """Returns a scalar as it was written, or "" for null."""
-    if not isinstance(node, yaml.ScalarNode):
-        raise Unreadable(_line_number(node), "expected a single value here, not a list or a map")
-    if node.tag.startswith("!"):
-        raise Unreadable(_line_number(node), 'a text that starts with "!" needs quotes')
-    return "" if node.tag == NULL else str(node.value)
+    if node.is_mapping or node.is_list:
+        raise Unreadable(node.line, "expected a single value here, not a list or a map")
+    return node.text or ""
 
 
 if __name__ == "__main__":

@@ -59,4 +59,4 @@ def read_value(data: bytes, duplicates: list[TreeProblem] | None = None) -> Any:
     roots = [document.root for document in documents if document.root is not None]
     if len(roots) > 1:
         raise Unreadable(roots[1].line, "a second document begins here: only one is allowed")
-    return roots[0].value if roots else None
+    return roots[0].plain() if roots else None

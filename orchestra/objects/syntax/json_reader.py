@@ -96,9 +96,9 @@ class _Reader:
             return False
         if token_type == "mark":
             raise Unreadable(self.line, f'not JSON: expected a value, found "{token}"')
-        # With `text=`, a type error can quote a number, `true`, `false` or `null` as it was written.
+        # With `spelling=`, a type error can quote a number, `true`, `false` or `null` as it was written.
         builder.scalar(
-            self._parse_scalar(token_type, token), self.line, text="" if token_type == "string" else token
+            self._parse_scalar(token_type, token), self.line, spelling="" if token_type == "string" else token
         )
         return True
 

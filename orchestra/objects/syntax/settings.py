@@ -6,40 +6,74 @@ All errors are raised as `Unreadable`.
 """
 
 from collections.abc import Iterator
+from typing import Any
 
 import yaml
 
 from orchestra.objects.syntax import invisible
 from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.syntax.yaml_errors import explain_without_text
-from orchestra.objects.syntax.yaml_reader import without_harmless_tabs
+from orchestra.objects.syntax.tree import Budget, Document, Unreadable
+from orchestra.objects.syntax.yaml_reader import (
+    NON_STRING_TAGS,
+    STANDARD_TAG,
+    Dialect,
+    plain_value,
+    read_chunk,
+    without_harmless_tabs,
+)
 
-# The `tag` of a node that `compose` returns for a null value, as in `key:` or `key: null`.
-NULL = "tag:yaml.org,2002:null"
+_TAGS = (None, "!", *NON_STRING_TAGS, *(STANDARD_TAG + name for name in ("str", "timestamp", "map", "seq")))
 
 
-def compose(data: bytes) -> yaml.Node | None:
-    """Parses a file in any common encoding. Returns PyYAML's root node, or None for an empty file.
+class _SettingsDialect(Dialect):
+    has_secrets = True
 
-    Raises: Unreadable.
+    def events(self, text: str, line_offset: int) -> Iterator[Any]:
+        has_document = False
+        try:
+            for line, character in _invisible_characters(text):
+                raise Unreadable(line, invisible.error_message(character))
+            for event in yaml.parse(text, Loader=yaml.SafeLoader):
+                if has_document and isinstance(event, yaml.DocumentStartEvent) and event.start_mark:
+                    message = 'not YAML: a second document begins: remove the "---"'
+                    raise Unreadable(event.start_mark.line + 1, message)
+                has_document |= isinstance(event, yaml.DocumentEndEvent)
+                yield event
+        except yaml.reader.ReaderError as problem:
+            line = text.count("\n", 0, problem.position) + 1
+            raise Unreadable(line, "a control character is not allowed: remove it") from None
+
+    def key(self, event: yaml.ScalarEvent, line: int) -> str:
+        if self.value(event, line) is None:
+            raise Unreadable(line, "a key is missing or null: write a name")
+        return event.value
+
+    def value(self, event: yaml.ScalarEvent, line: int) -> str | None:
+        self.check_collection(event.tag, line)
+        is_null = (
+            plain_value(event.value) is None if event.implicit[0] else event.tag == STANDARD_TAG + "null"
+        )
+        return None if is_null else event.value
+
+    def check_collection(self, tag: str | None, line: int) -> None:
+        if tag not in _TAGS:
+            raise Unreadable(line, 'a text that starts with "!" needs quotes')
+
+
+def parse_settings(data: bytes) -> Document:
+    """Parses a file in any common encoding. Raises: Unreadable.
+
+    The root is None if the file is empty. The only `problems` are duplicate keys.
     """
     text = decode_text(data)
     # PyYAML rejects tabs in many places. In JSON, all tabs become spaces. In YAML, only those that cannot
     # affect the meaning are removed, such as tabs on blank lines.
     text = text.replace("\t", " ") if text.lstrip().startswith("{") else without_harmless_tabs(text)
-    try:
-        for line, character in _invisible_characters(text):
-            raise Unreadable(line, invisible.error_message(character))
-        root: yaml.Node | None = yaml.compose(text, Loader=yaml.SafeLoader)
-    except yaml.MarkedYAMLError as problem:
-        raise explain_without_text(problem, text) from None
-    except yaml.reader.ReaderError as problem:
-        line = text.count("\n", 0, problem.position) + 1
-        raise Unreadable(line, "a control character is not allowed: remove it") from None
-    except RecursionError:
-        raise Unreadable(1, "lists or maps are nested too deeply") from None
-    return root
+    found = Document(None)
+    for found in read_chunk(text, 0, Budget(), _SettingsDialect()):
+        if found.root is None:
+            raise Unreadable(found.problems[-1].line, found.problems[-1].message)
+    return found
 
 
 def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
@@ -59,20 +93,7 @@ def _invisible_characters(text: str) -> Iterator[tuple[int, str]]:
                     yield token.start_mark.line + offset + 1, character
 
 
-class _StringLoader(yaml.SafeLoader):
-    """A loader that leaves numbers, booleans and dates as strings."""
-
-
-# "value" is YAML 1.1's tag for a lone `=`.
-for _name in ("int", "float", "bool", "timestamp", "value"):
-    _StringLoader.add_constructor(f"tag:yaml.org,2002:{_name}", lambda loader, node: node.value)
-
-
 def read_settings(data: bytes) -> object:
     """Parses a file into dicts, lists, strings and None. Raises: Unreadable."""
-    root = compose(data)
-    try:
-        return None if root is None else _StringLoader(stream="").construct_document(root)
-    except yaml.MarkedYAMLError as problem:
-        line = problem.problem_mark.line + 1 if problem.problem_mark else 1
-        raise Unreadable(line, 'a text that starts with "!", "[" or "{" needs quotes') from None
+    root = parse_settings(data).root
+    return None if root is None else root.plain()

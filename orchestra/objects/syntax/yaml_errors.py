@@ -73,8 +73,6 @@ def explain_without_text(problem: yaml.MarkedYAMLError, text: str) -> Unreadable
             return Unreadable(number + 1, f"not YAML: {invisible.error_message(character)}")
     if mark and text[mark.index : mark.index + 1] == "\t":
         message = "a tab: use spaces"
-    elif "another document" in str(problem.problem):
-        message = 'a second document begins: remove the "---"'
     elif problem.context_mark and problem.context_mark.line != line:
         message += f" (it began on line {problem.context_mark.line + 1})"
     return Unreadable(line + 1, f"not YAML: {message}")

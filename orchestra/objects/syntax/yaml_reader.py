@@ -13,7 +13,7 @@ import yaml
 
 from orchestra.objects.syntax import invisible
 from orchestra.objects.syntax.tree import Budget, Document, TreeBuilder, Unreadable, unreadable_document
-from orchestra.objects.syntax.yaml_errors import explain, explain_foreign_syntax
+from orchestra.objects.syntax.yaml_errors import explain, explain_foreign_syntax, explain_without_text
 
 # libyaml's parser, if PyYAML was built with it, is ten times as fast.
 LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -50,6 +50,11 @@ class Dialect:
     methods raise Unreadable for what the dialect does not allow. In a scalar's event, `implicit[0]` is true
     if it has neither quotes nor a tag.
     """
+
+    # The name for the locations of nodes.
+    file = ""
+    # Whether error messages must not quote the text.
+    has_secrets = False
 
     def events(self, text: str, line_offset: int) -> Iterator[Any]:
         """Returns the parser's events for a part of the file, which follows `line_offset` lines."""
@@ -88,7 +93,7 @@ def read_yaml(text: str, budget: Budget, dialect: Dialect = _MANIFESTS) -> Itera
     for line_offset, chunk in _chunks(without_harmless_tabs(text)):
         if chunk and not chunk.isspace():
             budget.next_document()
-            yield from _read_chunk(chunk, line_offset, budget, dialect)
+            yield from read_chunk(chunk, line_offset, budget, dialect)
         if budget.is_used_up:
             break
 
@@ -121,8 +126,9 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     yield line, text[start:]
 
 
-def _read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) -> Iterator[Document]:
-    builder = TreeBuilder(budget)
+def read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) -> Iterator[Document]:
+    """Yields the documents of a text that follows `line_offset` lines. The first syntax error ends it."""
+    builder = TreeBuilder(budget, dialect.file, has_secrets=dialect.has_secrets)
     try:
         _check_first_line(text, line_offset)
         for event in dialect.events(text, line_offset):
@@ -132,12 +138,15 @@ def _read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) -
             document = builder.document()
             if document is not None:
                 yield document
-            builder = TreeBuilder(budget)
+            builder = TreeBuilder(budget, dialect.file, has_secrets=dialect.has_secrets)
     except Unreadable as problem:
         yield builder.unfinished_document(problem)
     except yaml.MarkedYAMLError as problem:
-        error_for_user = explain(problem, text, line_offset)
-        yield builder.unfinished_document(error_for_user)
+        yield builder.unfinished_document(
+            explain_without_text(problem, text)
+            if dialect.has_secrets
+            else explain(problem, text, line_offset)
+        )
     except (yaml.YAMLError, ValueError, OverflowError) as problem:
         # PyYAML's own parser raises the last two for an escape that is no character.
         message = f"not YAML: {str(problem).splitlines()[0]}"
@@ -167,9 +176,9 @@ def _feed(builder: TreeBuilder, dialect: Dialect, event: Any, line_offset: int) 
         if builder.wants_key():
             builder.key(dialect.key(event, line), line, plain=event.implicit[0])
             return
-        text = event.value if event.implicit[0] or event.tag in NON_STRING_TAGS else ""
+        spelling = event.value if event.implicit[0] or event.tag in NON_STRING_TAGS else ""
         value = dialect.value(event, line)
-        builder.scalar(value, line, text=text, anchor=event.anchor or "", tag=event.tag or "")
+        builder.scalar(value, line, spelling=spelling, anchor=event.anchor or "", tag=event.tag or "")
     elif isinstance(event, yaml.CollectionStartEvent):
         dialect.check_collection(event.tag, line)
         is_mapping = isinstance(event, yaml.MappingStartEvent)

@@ -32,7 +32,7 @@ from orchestra.hosts.fleet.inventory.values import (
     with_setting,
 )
 from orchestra.objects.codec.suggestions import nearest
-from orchestra.objects.syntax.tree import TreeNode
+from orchestra.objects.syntax.tree import Location, Scalar, TreeNode
 
 _ROLE_OF_GROUP = {
     **dict.fromkeys(("master", "masters", "server"), "master"),
@@ -151,8 +151,8 @@ class AnsibleInventory:
         for host in parse_host_pattern(pattern, line):
             member = self._hosts.setdefault(host.target, _HostOrGroup(line))
             member.parents.add(group)
-            in_pattern = {"ansible_user": host.user, "ansible_port": host.port}
-            implied = {key: TreeNode(line, value) for key, value in in_pattern.items() if value}
+            in_pattern: dict[str, Scalar] = {"ansible_user": host.user, "ansible_port": host.port}
+            implied = {key: TreeNode(value, Location("", line)) for key, value in in_pattern.items() if value}
             member.variables |= self._supported(self._path, {**implied, **variables})
         if len(self._hosts) > HOSTS_MAX:
             raise InventoryError(line, f"a fleet has at most {HOSTS_MAX} hosts")
@@ -244,7 +244,7 @@ def _assignment(text: str, line: int) -> tuple[str, TreeNode]:
         # The text is not shown: it may be part of a password.
         raise InventoryError(line, "a variable is written key=value, with quotes if the value has spaces")
     quoted = re.fullmatch(r"""(['"])(.*)\1(\s+#.*)?""", value)
-    return key, TreeNode(line, quoted[2] if quoted else value.partition(" #")[0].rstrip())
+    return key, TreeNode(quoted[2] if quoted else value.partition(" #")[0].rstrip(), Location("", line))
 
 
 @lru_cache(maxsize=1024)
@@ -272,11 +272,11 @@ def _with_variables(host: InventoryHost, variables: _Variables) -> InventoryHost
             continue
         path, node = variables[name]
         with locate_errors(path):
-            if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.value)):
+            if re.search(r"\{[{%]|\$ANSIBLE_VAULT", str(node.plain())):
                 raise InventoryError(node.line, "only Ansible reads templates and vaults: write the value")
             if name == "ansible_private_key_file":
                 # Replace the path by the ssh option `-i PATH`.
                 key_file = text_of(node, what=name)
-                node = TreeNode(node.line, shlex.join(["-i", key_file]))
+                node = node.derive(shlex.join(["-i", key_file]))
             host = with_setting(host, _KEYS[name], node)
     return host

@@ -109,7 +109,7 @@ def _read_orchestra_format(root: TreeNode) -> Inventory:
     given = mapping_entries(root, what="the inventory", known=("name", "hosts", *_SHARED_KEYS))
     # This template carries the settings that apply to all hosts.
     shared = _with_settings(InventoryHost(target=""), root, _SHARED_KEYS)
-    entries = given.get("hosts", TreeNode(line=0, value=None))
+    entries = root.member("hosts")
     if not isinstance(entries.value, list | None):
         raise InventoryError(root.line_at(("hosts",)), "hosts must be a list, like [pi@pi1, pi@pi2]")
     hosts: dict[tuple[object, ...], InventoryHost] = {}

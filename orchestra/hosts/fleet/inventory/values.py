@@ -24,7 +24,7 @@ from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.network.sites import ENDPOINT_SYNTAX, SITE_LABEL, parse_endpoint
 from orchestra.objects.syntax.documents import read_documents
 from orchestra.objects.syntax.encodings import decode_text
-from orchestra.objects.syntax.tree import Budget, TreeNode, Unreadable
+from orchestra.objects.syntax.tree import Budget, Location, TreeNode, Unreadable
 
 _BYTES_MAX = 4 << 20
 
@@ -50,7 +50,7 @@ def read_text(path: Path) -> str:
 
 def read_tree(text: str) -> TreeNode:
     """Parses a YAML or JSON text that holds one document, and returns its root."""
-    root = TreeNode(line=1, value=None)
+    root = TreeNode(None, Location("", 1))
     # The parser rejects Ansible's YAML tags !vault and !unsafe, so they are removed. A value that was
     # encrypted with Ansible Vault is not decrypted.
     text = text.replace(": !vault |", ": |").replace(": !unsafe ", ": ")
@@ -85,7 +85,7 @@ def text_of(node: TreeNode, what: str) -> str:
     """Returns a scalar as it is written, so that `1.10` and `no` stay strings."""
     if node.value is None or isinstance(node.value, dict | list):
         raise InventoryError(node.line, f"{what} needs a single value")
-    return node.text or str(node.value)
+    return node.spelling or str(node.value)
 
 
 def name_of(node: TreeNode) -> str:
@@ -172,12 +172,12 @@ def _flag_values(flags: Mapping[str, TreeNode]) -> dict[str, object]:
 
 def _plain_value(node: TreeNode) -> object:
     """Returns a flag's value as plain data. A number whose spelling would change (1.10) stays text."""
-    if node.members:
+    if node.is_mapping:
         return {key: _plain_value(each) for key, each in node.members.items()}
-    if node.items:
+    if node.is_list:
         return [_plain_value(each) for each in node.items]
-    would_change_spelling = type(node.value) in (int, float) and node.text and node.text != str(node.value)
-    return node.text if would_change_spelling else node.value
+    would_change_spelling = type(node.value) in (int, float) and node.spelling not in ("", str(node.value))
+    return node.spelling if would_change_spelling else node.value
 
 
 def _list(node: TreeNode, what: str) -> list[str]:

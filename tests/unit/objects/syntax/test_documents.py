@@ -110,4 +110,4 @@ def test_invisible_characters_inside_a_string_are_kept(text):
 @pytest.mark.parametrize("after", ["\t", " \t ", "\t# b"])
 def test_a_tab_may_follow_a_separator(after):
     documents = read_documents(f"a: 1\n---{after}\nb: 2\n---\t{{c: 3}}\n".encode(), Budget())
-    assert [each.root.value for each in documents] == [{"a": 1}, {"b": 2}, {"c": 3}]
+    assert [each.root.plain() for each in documents] == [{"a": 1}, {"b": 2}, {"c": 3}]

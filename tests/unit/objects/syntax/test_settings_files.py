@@ -32,3 +32,29 @@ def test_a_no_break_space_is_named_with_its_line_and_without_the_text(line, rest
 def test_any_text_is_read_or_refused(pieces):
     with contextlib.suppress(Unreadable):
         read_settings("".join(pieces).encode())
+
+
+def test_aliases_and_merge_keys_are_expanded_and_the_last_duplicate_counts():
+    text = b"a: &a {user: x, password: 01}\nb: {<<: *a, user: y, user: z}\n"
+    assert read_settings(text)["b"] == {"user": "z", "password": "01"}
+
+
+@pytest.mark.parametrize(
+    "value", ["*hunter2", "!hunter2", "!!hunter2", "@hunter2", "{{hunter2}}", "'a'hunter2"]
+)
+def test_an_error_quotes_no_password(value):
+    with pytest.raises(Unreadable) as caught:
+        read_settings(f"user: x\npassword: {value}\n".encode())
+    assert caught.value.line == 2
+    assert "hunter2" not in caught.value.message
+
+
+def test_aliases_expand_within_the_limit_of_manifests():
+    text = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(20))
+    with pytest.raises(Unreadable, match="aliases expand to more than"):
+        read_settings(text.encode())
+
+
+def test_a_null_key_is_refused():
+    with pytest.raises(Unreadable, match="a key is missing"):
+        read_settings(b"configs:\n  ~: {}\n")

@@ -73,7 +73,7 @@ def test_every_value_survives_writing_and_reading(write, value):
     text = write(value)
     (document,) = read_yaml(text, Budget())
     assert not document.problems
-    assert _exact(document.root.value) == _exact(value)
+    assert _exact(document.root.plain()) == _exact(value)
     for loader in (yaml.SafeLoader, getattr(yaml, "CSafeLoader", yaml.SafeLoader)):
         assert _exact(yaml.load(text, loader)) == _exact(value)
 
