@@ -77,6 +77,9 @@ def _write_mapping(out: list[str], mapping: dict[str, Any], indent: str) -> None
         if number:
             out.append(indent)
         written = _on_one_line(key)
+        # At the start of a document, `yaml_reader` takes these for a comment or a Markdown fence.
+        if written.startswith(("//", "/*", "~~~")):
+            written = "'" + key.replace("'", "''") + "'"
         value = mapping[key]
         out.append(f"{written}:" if len(written) <= KEY_LENGTH_MAX else f"? {written}\n{indent}:")
         if isinstance(value, list | tuple) and value:

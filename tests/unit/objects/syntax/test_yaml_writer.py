@@ -69,6 +69,7 @@ def _exact(value):
 @pytest.mark.parametrize("write", [yaml_text, kyaml_text])
 @given(value=st.dictionaries(TEXTS, VALUES, min_size=1, max_size=4))
 @example(value={"k" * 2000: "long"})
+@example(value={"//": None})
 def test_every_value_survives_writing_and_reading(write, value):
     text = write(value)
     (document,) = read_yaml(text, Budget())
