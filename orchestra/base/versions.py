@@ -12,7 +12,8 @@ Release = tuple[int, int]
 # The oldest release whose masters, agents, spawners and clients run beside this one.
 OLDEST_PEER: Final[Release] = (0, 7)
 UPGRADE_ADVICE: Final = (
-    "upgrade through each release in between, or stop the whole cluster and start it on the new release"
+    "upgrade through each release in between, or stop the whole cluster and start it on the new release "
+    "(see docs/how-to/upgrading.md#older-releases)"
 )
 _SEPARATOR: Final = "+orchestra."
 # A semantic version such as v1.37.2+orchestra.0.7.0. Helm charts and operators ignore the part after the plus

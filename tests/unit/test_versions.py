@@ -22,5 +22,5 @@ def test_the_refusal_names_the_peer_and_both_ways_out() -> None:
     assert too_old_message('the agent of node "a"', "v1.34.3+orchestra.0.6.0.dev0") == (
         f'the agent of node "a" runs Orchestra 0.6.0.dev0, but {orchestra.__version__} runs only beside '
         "0.7.0 or later: upgrade through each release in between, or stop the whole cluster and start it on "
-        "the new release"
+        "the new release (see docs/how-to/upgrading.md#older-releases)"
     )

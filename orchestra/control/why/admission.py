@@ -12,7 +12,8 @@ from orchestra.objects import kinds
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create
-from orchestra.objects.kinds import ObjectT, kind_of
+from orchestra.objects.kinds import ApiObject, ObjectT, kind_of
+from orchestra.objects.own_names import EXEMPT_SETTINGS
 from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
 from orchestra.objects.policies import limit_ranges
 from orchestra.pb import core, meta
@@ -40,7 +41,14 @@ def validate_locally(obj: ObjectT) -> ObjectT:
     return prepared
 
 
-async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool) -> tuple[core.Pod, str]:
+def is_excused(workload: ApiObject) -> bool:
+    """Whether a stored workload's controller may create pods that admission would refuse to a user."""
+    return EXEMPT_SETTINGS in workload.metadata.annotations or bool(validate_create(workload))
+
+
+async def admit_draft(
+    reader: ClusterReader, draft: core.Pod, *, may_write: bool, is_of_excused: bool
+) -> tuple[core.Pod, str]:
     """Returns a draft as the API would store it, and the reason if admission rejects it, or "".
 
     `may_write` allows a dry-run create. Without it, only read requests are sent. Raises: Invalid.
@@ -55,6 +63,8 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
     pod.metadata.annotations.update(metadata.annotations)
     if missing_dependency := await _unapplied_dependency(reader, pod):
         reader.note(_NO_DRY_RUN.format(missing_dependency))
+    elif is_of_excused:
+        reader.note(_NO_DRY_RUN.format("the workload has settings that only its controller may give a pod"))
     elif may_write:
         try:
             return await reader.access.client.create(pod, dry_run=True), ""
@@ -68,7 +78,7 @@ async def admit_draft(reader: ClusterReader, draft: core.Pod, *, may_write: bool
                 # rollout would delete first. The scheduling simulation checks the quotas itself.
                 refusal = error.message.split(" is forbidden: ", 1)[-1]
     try:
-        await _admit_locally(reader, pod)
+        await _admit_locally(reader, pod, keeps_policy=is_of_excused)
     except Forbidden as error:
         refusal = refusal or error.message.split(" is forbidden: ", 1)[-1]
     ranges = await reader.with_manifests(kinds.LIMIT_RANGE, metadata.namespace)
@@ -107,7 +117,7 @@ async def _unapplied_dependency(reader: ClusterReader, pod: core.Pod) -> str:
     return ""
 
 
-async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
+async def _admit_locally(reader: ClusterReader, pod: core.Pod, *, keeps_policy: bool) -> None:
     """Applies default tolerations, the priority class and the runtime class in place. Raises: Forbidden."""
     default_tolerations.add_defaults(pod, old=None)
     classes = {each.metadata.name: each for each in await reader.with_manifests(kinds.PRIORITY_CLASS)}
@@ -118,7 +128,7 @@ async def _admit_locally(reader: ClusterReader, pod: core.Pod) -> None:
     # `priorities.admit` and `runtime_classes.admit` reject a pod that names a class if they get None for it.
     # So they are skipped if the class was not found only because the user may not list its kind.
     if priority_class is not None or reader.may_list(kinds.PRIORITY_CLASS):
-        priorities.admit(pod, priority_class)
+        priorities.admit(pod, priority_class, keeps_policy=keeps_policy and priority_class is None)
     elif name:
         reader.note("You may not list priorityclasses, so the pod's priority counts as 0.")
     if name := pod.spec.runtimeClassName:

@@ -21,7 +21,7 @@ from orchestra.control.controllers.workloads.plans import (
 from orchestra.control.controllers.workloads.plans.daemon_sets import DaemonSetGeneration, node_of
 from orchestra.control.scheduling.advice.commands import spec_of, target_of
 from orchestra.control.scheduling.advice.subject import ReplacementOrder, SchedulingSubject, draft_uid
-from orchestra.control.why.admission import admit_draft
+from orchestra.control.why.admission import admit_draft, is_excused
 from orchestra.control.why.cluster_reader import ClusterReader
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
@@ -272,7 +272,9 @@ class SubjectBuilder:
         """Adds drafts to the waiting pods. Only the first goes through admission; all reuse that result."""
         if not drafts:
             return subject
-        first, refusal = await admit_draft(self._reader, drafts[0], may_write=self._may_write)
+        first, refusal = await admit_draft(
+            self._reader, drafts[0], may_write=self._may_write, is_of_excused=is_excused(subject.source)
+        )
         pods = []
         for draft in drafts:
             pod = copy_of(first)

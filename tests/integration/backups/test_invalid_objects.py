@@ -114,3 +114,23 @@ async def test_only_a_restore_changes_exemptions(master):
     await master.client(NO_CREDENTIALS, field_manager=RESTORER).create(workload)
     del workload.metadata.annotations[EXEMPT_SETTINGS]
     assert EXEMPT_SETTINGS in (await editor.update(workload)).metadata.annotations
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_refused"),
+    [
+        ("hostAliases: [{ip: 999.1.1.1}]", False),
+        ("preemptionPolicy: Never", False),
+        ("serviceAccountName: missing", True),
+    ],
+)
+async def test_why_reports_only_the_refusals_that_the_controller_gets(master, setting, is_refused):
+    text = "metadata: {namespace: shop}, spec: {template: {spec: {" + setting + "}}}"
+    stored = prepare_create(with_defaults(written("Deployment", text)), now_ns=1, uid="u", name_suffix="")
+    stored.spec.replicas = 0
+    if "preemptionPolicy" in setting:
+        stored.metadata.annotations[EXEMPT_SETTINGS] = "preemptionPolicy=Never"
+    await store_unchecked(master.backend.store, stored)
+    _, out, err = await master.run("-n shop why deployment/x")
+    assert "new pod" in out, err
+    assert ("admission refuses" in out.lower()) is is_refused

@@ -277,6 +277,8 @@ class AdviceSearch:
             and count
             and not subject.outdated
             and not subject.is_autoscaled
+            # Admission would also refuse the replacements of the remaining pods.
+            and not subject.refusal
         ):
             words = ("scale", target_of(source), f"--replicas={count}", "-n", source.metadata.namespace)
             yield ProposedChange(
