@@ -155,7 +155,8 @@ class Members:
             raise BadRequest("the new member has no peer address: set peer_addresses to HOST:PORT")
         self.check_reachable()
         # A master that does not run yet is refused later, when it opens its streams.
-        if self._tls and (refusal := await release_refusal(request.peer_addresses, self._tls)):
+        refusal = await release_refusal(request.peer_addresses, self._tls) if self._tls else ""
+        if refusal:
             raise BadRequest(refusal)
         with _api_errors():
             await self._member.add_member(request.name, tuple(request.peer_addresses), request.learner)

@@ -32,7 +32,7 @@ async def _replace(session: Session) -> int:
         raise UsageError("must specify -f: a file, a folder, or - for standard input")
     changes = ChangePrinter(session)
     loaded = await load_with_custom_kinds(session, filenames(session), validate=session.options.validate)
-    # --force creates the object anew, so it must be valid.
+    # --force creates the object again, so it must be valid.
     if not session.options.force:
         await accept_stored_mistakes(session, loaded)
     if not loaded.objects and not loaded.problems:

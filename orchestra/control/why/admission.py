@@ -13,8 +13,8 @@ from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import ApiObject, ObjectT, kind_of
-from orchestra.objects.own_names import EXEMPT_SETTINGS
 from orchestra.objects.pods.admission import default_tolerations, priorities, runtime_classes
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
 from orchestra.objects.policies import limit_ranges
 from orchestra.pb import core, meta
 

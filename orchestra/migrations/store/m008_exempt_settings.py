@@ -9,8 +9,7 @@ from functools import partial
 from orchestra.migrations.store.migration import Migration, OldStore
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import SERVICE_ACCOUNT, ApiObject
-from orchestra.objects.own_names import EXEMPT_SETTINGS
-from orchestra.objects.pods.admission.exemptions import WORKLOAD_KINDS
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS, WORKLOAD_KINDS
 from orchestra.objects.pods.service_accounts import DEFAULT
 
 

@@ -11,5 +11,3 @@ from typing import Final
 RESTORER: Final = "orchestra-snapshot"
 # The annotation of a ControllerRevision that a client has created with an invalid pod template.
 INVALID_TEMPLATE: Final = "orchestra.dev/invalid-template"
-# The annotation of a stored workload whose pods have settings that Kubernetes refuses.
-EXEMPT_SETTINGS: Final = "orchestra.dev/exempt-settings"

@@ -9,7 +9,8 @@ from orchestra.objects.codec import to_manifest
 from orchestra.objects.generic.defaults import with_defaults
 from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.kinds import POD
-from orchestra.objects.own_names import EXEMPT_SETTINGS, INVALID_TEMPLATE, RESTORER
+from orchestra.objects.own_names import INVALID_TEMPLATE, RESTORER
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
 from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.pb import apps
 from tests.integration.access.secure_master import NO_CREDENTIALS, secure_master

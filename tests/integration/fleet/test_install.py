@@ -166,7 +166,8 @@ async def test_a_machine_becomes_a_cluster_takes_a_node_and_gives_both_up(tmp_pa
         said = first.root("orchestra uninstall --yes")
         (data,) = re.findall(r"the claim default/notes stays in (\S+)", said)
         assert first.root(f"cat {data}/starts {data}/stopped") == "started\n"
-        kept = ("/home/pi/.kube", VOLUMES)
+        # The kept volumes keep their format number.
+        kept = ("/home/pi/.kube", VOLUMES, "/var/lib/orchestra-agent/format-")
         assert {each for each in first.traces() if not each.startswith(kept)} == {"/var/lib/orchestra-agent"}
         left = first.pi("cat .kube/config")
         assert "work.invalid" in left

@@ -18,8 +18,8 @@ from orchestra.objects.kinds import (
     ApiObject,
     Kind,
 )
-from orchestra.objects.own_names import EXEMPT_SETTINGS
 
+EXEMPT_SETTINGS: Final = "orchestra.dev/exempt-settings"
 WORKLOAD_KINDS: Final[tuple[Kind, ...]] = (
     CRON_JOB,
     DAEMON_SET,

@@ -82,9 +82,10 @@ class WriteRequest(Request[ObjectT_co]):
         """Runs the checks that need the object as the user wrote it, and then sets its defaults."""
         self._drop_misplaced_namespace()
         # A stored template gets fewer defaults than its copy, so it may have an explicit "".
-        is_checked = not self.subresource and self.write_options.made_from is None
-        if is_checked and (violations := validate_as_sent(self.obj, self.old)):
-            raise self.invalid(violations)
+        if not self.subresource and self.write_options.made_from is None:
+            violations = validate_as_sent(self.obj, self.old)
+            if violations:
+                raise self.invalid(violations)
         set_defaults(self.obj)
         self._drop_repeated_owners()
 

@@ -15,7 +15,8 @@ from orchestra.objects.generic.lifecycle import prepare_create
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import POD, kind_of
-from orchestra.objects.own_names import EXEMPT_SETTINGS, RESTORER
+from orchestra.objects.own_names import RESTORER
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
 from orchestra.store.mvcc.model import Txn
 from orchestra.store.mvcc.store_format import STORE_FORMAT, put_format
 from orchestra.store.objects import WriteOptions

@@ -78,8 +78,10 @@ class StoredTemplates(LookupPlugin[ApiObject]):
             return violations
         inherited = await request.run_pure_step(partial(stored_violations, source))
         violations = ratchet.not_inherited(violations, inherited)
+        if not violations:
+            return []
         # During a rollout, a StatefulSet also creates pods of its previous revision.
-        for template in await _revision_templates(self._lookups, source) if violations else ():
+        for template in await _revision_templates(self._lookups, source):
             inherited = await request.run_pure_step(partial(template_violations, template))
             violations = ratchet.not_inherited(violations, inherited)
         return violations

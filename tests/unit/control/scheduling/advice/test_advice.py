@@ -13,7 +13,7 @@ from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.simulation import simulate
-from orchestra.control.scheduling.advice.subject import SchedulingSubject
+from orchestra.control.scheduling.advice.subject import SchedulingSubject, draft_uid
 from orchestra.control.why.query import SchedulingResult
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
@@ -79,6 +79,13 @@ def test_no_request_is_lowered_below_the_peak_but_an_idle_neighbours_may_be():
         ["add a node like pi2"],
         ["scale to 1 replica"],
     ]
+
+
+def test_scaling_down_is_no_remedy_for_a_refused_pod():
+    draft = on("", "web-2")
+    draft.metadata.uid = draft_uid("web-2")
+    subject = replace(deployment(on("pi1", "web-1"), draft), refusal='serviceaccount "web" not found')
+    assert advice_of(answered(subject, [node("pi1")])) == []
 
 
 def test_a_node_with_several_reasons_shows_all_and_needs_all_changes():
