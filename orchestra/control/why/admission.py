@@ -4,6 +4,7 @@ Admission changes where a pod fits: it adds default requests, tolerations and a 
 module asks the API for a dry run. Otherwise it applies the built-in admission plugins locally.
 """
 
+from hashlib import sha256
 from typing import Final
 
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound, invalid
@@ -32,10 +33,10 @@ def is_denied(error: ApiError) -> bool:
 
 def validate_locally(obj: ObjectT) -> ObjectT:
     """Defaults and validates a new object as the API would, without sending a request. Raises: Invalid."""
-    # The time, the uid and the suffix for a generateName are placeholders, since nothing is stored.
-    prepared = prepare_create(
-        with_defaults(obj), now_ns=0, uid=f"new/{kinds.name_of(obj)}", name_suffix="xxxxx"
-    )
+    # The time, the uid and the suffix for a generateName are placeholders, since nothing is stored. A Job
+    # has its uid in labels, so that must be a valid value for one.
+    uid = sha256(kinds.name_of(obj).encode()).hexdigest()[:32]
+    prepared = prepare_create(with_defaults(obj), now_ns=0, uid=uid, name_suffix="xxxxx")
     if violations := validate_create(prepared):
         raise invalid(kind_of(obj).kind, obj.metadata.name, violations)
     return prepared
@@ -43,6 +44,9 @@ def validate_locally(obj: ObjectT) -> ObjectT:
 
 def is_excused(workload: ApiObject) -> bool:
     """Whether a stored workload's controller may create pods that admission would refuse to a user."""
+    if not workload.metadata.resourceVersion:
+        # It is only in a manifest.
+        return False
     return EXEMPT_SETTINGS in workload.metadata.annotations or bool(validate_create(workload))
 
 

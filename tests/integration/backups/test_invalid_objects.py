@@ -135,3 +135,16 @@ async def test_why_reports_only_the_refusals_that_the_controller_gets(master, se
     _, out, err = await master.run("-n shop why deployment/x")
     assert "new pod" in out, err
     assert ("admission refuses" in out.lower()) is is_refused
+
+
+async def test_why_excuses_no_pod_in_a_manifest(master, tmp_path):
+    pod = written("Pod", "metadata: {namespace: shop}, spec: {serviceAccountName: missing}")
+    (tmp_path / "pod.json").write_text(json.dumps(to_manifest(pod)))
+    _, out, err = await master.run(f"why -f {tmp_path}/pod.json")
+    assert 'serviceaccount "missing" not found' in " ".join(out.split()), err
+
+
+async def test_why_takes_a_job_whose_namespace_is_missing_as_valid(master, tmp_path):
+    (tmp_path / "job.json").write_text(json.dumps(to_manifest(written("Job", "metadata: {namespace: new}"))))
+    _, out, err = await master.run(f"why -f {tmp_path}/job.json")
+    assert "job/x" in out, err
