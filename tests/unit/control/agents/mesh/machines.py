@@ -41,7 +41,7 @@ async def settle():
 class Machine:
     """An agent. Like a real one, it reports its keys once it finds itself in the mesh."""
 
-    def __init__(self, name, link, arrival, labels=None, version="0.6.0"):
+    def __init__(self, name, link, arrival, labels=None, version="0.7.0"):
         self.name = name
         self.uplink = link
         self.arrival = arrival
