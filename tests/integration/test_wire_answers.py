@@ -24,6 +24,9 @@ OBJECTS = api.DESCRIPTOR.services_by_name["Objects"]
 def pod(name: str) -> core.Pod:
     made = core.Pod(metadata=meta.ObjectMeta(name=name, namespace="default", labels={"app": "web"}))
     made.spec.containers.add(name="main", command=["sleep", "1"])
+    # An update would have to repeat the token's volume, which has a random name.
+    made.spec.automountServiceAccountToken = False
+    made.spec.serviceAccountName = "default"
     # Metadata whose length takes one, two and three bytes to encode.
     made.metadata.annotations["text"] = "x" * {"small": 1, "usual": 300, "large": 20_000}[name]
     return made
