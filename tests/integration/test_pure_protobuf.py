@@ -8,7 +8,7 @@ from scripts.installer.programs import ROOT
 
 TESTS = (
     "tests/unit/objects/test_codec_errors.py",
-    "tests/unit/objects/test_codec_forms.py::test_each_field_set_keeps_its_place",
+    "tests/unit/objects/test_codec_forms.py::test_no_text_is_taken_for_the_place_of_a_part",
     "tests/unit/objects/test_ownership.py",
 )
 

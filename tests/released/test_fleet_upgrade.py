@@ -1,6 +1,7 @@
 """The last release launches a fleet over SSH. Today's code upgrades it under load, and rolls it back again."""
 
 import asyncio
+import re
 import shlex
 import sys
 from collections import Counter
@@ -78,6 +79,9 @@ def last_releases_wheel(folder):
         for path in (parent / package).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
+    # The hosts get this environment's libraries, which lack the optional one for CEL.
+    lock = "orchestra/locked/libraries.txt"
+    files[lock] = re.sub(rb"cel-expr-python==.*\n", b"", files[lock])
     # It needs one library that today's code does not.
     requirements = (*running_source().requirements, "dnslib")
     return write_wheel(folder, "orchestra-cluster", f"{LAST_RELEASE}.dev0", files, requirements)
