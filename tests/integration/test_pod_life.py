@@ -61,6 +61,7 @@ async def test_a_hook_that_takes_all_the_grace_leaves_time_for_the_signal(
     async with running(settings(master, tmp_path)):
         wanted = pod("slow", ["sh", "-c", "trap 'echo asked; exit 0' TERM; echo up; sleep 1000 & wait"])
         wanted.spec.containers[0].lifecycle.preStop.sleep.seconds = 10 * DEADLINE_SECONDS
+        wanted.spec.terminationGracePeriodSeconds = 10 * DEADLINE_SECONDS
         # Two seconds are what it has for its answer: not of a hundredth of a core.
         wanted.spec.containers[0].resources.requests["cpu"].string = "500m"
         await master.client.create(wanted)
