@@ -10,24 +10,20 @@ from typing import TypeVar
 K = TypeVar("K")
 V = TypeVar("V")
 
-# The estimated overhead of an entry in a `Memo`, beyond the size of its key and value.
+# The estimated overhead of an entry in a `BoundedCache`, beyond the size of its key and value.
 _ITEM_BYTES = 200
 
 
-class Memo(dict[K, V]):
-    """Caches the results of a pure function: `memo[argument]`. When the cache is full, it is cleared.
+class BoundedCache(dict[K, V]):
+    """A cache that is cleared when it is full."""
 
-    make: takes the argument, and returns the result and the combined size of argument and result in bytes.
-    """
-
-    def __init__(self, make: Callable[[K], tuple[V, int]], bytes_max: int) -> None:
+    def __init__(self, bytes_max: int) -> None:
         super().__init__()
-        self._make = make
         self._bytes_max = bytes_max
         self._bytes = 0
 
-    def __missing__(self, key: K) -> V:
-        value, size = self._make(key)
+    def put(self, key: K, value: V, size: int) -> None:
+        """`size` is that of the key and the value together, in bytes."""
         size += _ITEM_BYTES
         if size <= self._bytes_max:
             if self._bytes + size > self._bytes_max:
@@ -35,6 +31,21 @@ class Memo(dict[K, V]):
                 self._bytes = 0
             self._bytes += size
             self[key] = value
+
+
+class Memo(BoundedCache[K, V]):
+    """Caches the results of a pure function: `memo[argument]`.
+
+    make: takes the argument, and returns the result and the combined size of argument and result in bytes.
+    """
+
+    def __init__(self, make: Callable[[K], tuple[V, int]], bytes_max: int) -> None:
+        super().__init__(bytes_max)
+        self._make = make
+
+    def __missing__(self, key: K) -> V:
+        value, size = self._make(key)
+        self.put(key, value, size)
         return value
 
 

@@ -34,11 +34,9 @@ _Mode: TypeAlias = Literal["set", "required", "served", "text"]
 _SERVED_MODES = ("served", "text")
 # A StatefulSet's field. Unlike other nested objects, Kubernetes writes its items with apiVersion and kind.
 _FIELD_WITH_TYPE_META = "volumeClaimTemplates"
-# The fields whose text is not worth caching, since it differs between the pods of a workload. Containers and
-# volumes have the random name of the token's volume. Metadata may have a Secret's last applied manifest.
-_UNSHARED_FIELDS = frozenset(
-    ("metadata", "spec", "status", "containers", "containerStatuses", "volumes", "volumeMounts")
-)
+# The fields whose text is not cached, since it differs between the pods of a workload. Metadata may also have
+# a Secret's last applied manifest.
+_UNSHARED_FIELDS = frozenset(("metadata", "spec", "status", "containerStatuses"))
 
 
 class _Encoder:

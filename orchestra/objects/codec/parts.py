@@ -1,15 +1,17 @@
 """Serializes JSON values that contain *parts*: `bytes` that are JSON text already.
 
-The pods of a workload share most of their nested messages, so caching those as parts halves a list's work.
+The pods of a workload share most of their nested messages, so those are cached as parts.
 """
 
+import re
 from collections.abc import Callable
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 
 from orchestra.base import large_json
-from orchestra.base.memo import Memo
+from orchestra.base.memo import BoundedCache
 
 # Returns a message's JSON text, or None for null.
 _ToText: TypeAlias = Callable[[Any], bytes | None]
@@ -19,6 +21,12 @@ _ToText: TypeAlias = Callable[[Any], bytes | None]
 compact: Final = large_json.encoder(ensure_ascii=False, check_circular=False)
 # Holds a part's place. It cannot be mistaken, because protobuf's strings contain no surrogates.
 _HOLE: Final = "\ud800"
+_HOLE_TEXT: Final = f'"{_HOLE}"'.encode(errors="surrogatepass")
+# The containers and volumes of a workload's pods differ only in this random name. So a message and its text
+# are cached as the pieces around it.
+_TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")
+_ABSENT_NAME: Final = b"kube-api-access-00000"
+_pieces: Final[BoundedCache[tuple[object, ...], list[bytes]]] = BoundedCache(bytes_max=2 << 20)
 
 
 def joined_text(value: Any) -> bytes:
@@ -30,10 +38,9 @@ def joined_text(value: Any) -> bytes:
         return _HOLE
 
     encode = large_json.encoder(ensure_ascii=False, check_circular=False, default=leave_hole)
-    first, *pieces = encode(value).split(f'"{_HOLE}"')
-    return first.encode() + b"".join(
-        [part + piece.encode() for part, piece in zip(parts, pieces, strict=True)]
-    )
+    around = encode(value).encode(errors="surrogatepass").split(_HOLE_TEXT)
+    parts.append(b"")
+    return b"".join(chain.from_iterable(zip(around, parts, strict=True)))
 
 
 def embedded_text(value: Any) -> bytes | None:
@@ -42,13 +49,17 @@ def embedded_text(value: Any) -> bytes | None:
 
 
 def cached_part(to_text: _ToText) -> _ToText:
-    return lambda message: _parts[to_text, type(message), message.SerializeToString()]
+    def part(message: Message) -> bytes | None:
+        encoded = message.SerializeToString()
+        found = _TOKEN_VOLUME.search(encoded)
+        name = found[0] if found else _ABSENT_NAME
+        key = (to_text, *encoded.split(name))
+        if pieces := _pieces.get(key):
+            return name.join(pieces)
+        text = to_text(message)
+        # The counts differ if the name's bytes occur by chance, outside a string.
+        if text is not None and text.count(name) == encoded.count(name):
+            _pieces.put(key, text.split(name), len(encoded) + len(text))
+        return text
 
-
-def _new_part(key: tuple[_ToText, type[Message], bytes]) -> tuple[bytes | None, int]:
-    to_text, message_type, encoded = key
-    text = to_text(message_type.FromString(encoded))
-    return text, len(encoded) + len(text or b"")
-
-
-_parts: Final = Memo(_new_part, bytes_max=2 << 20)
+    return part

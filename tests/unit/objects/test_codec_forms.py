@@ -178,6 +178,17 @@ def test_the_text_has_the_served_json(kind: Kind) -> None:
         assert json.loads(text_of(obj)) == served_json(obj)
 
 
+def test_pods_that_share_a_cached_text_keep_their_own_token_volume() -> None:
+    for name in ("kube-api-access-abcde", "kube-api-access-00000", "kube-api-access-zzzzz", "data"):
+        pod = core.Pod()
+        pod.spec.volumes.add(name=name)
+        pod.spec.containers.add(args=["kube-api-access-abcde"]).volumeMounts.add(name=name)
+        # The next field's tag and length complete a name.
+        pod.spec.containers.add(workingDir="kube-api-access-abc").ports.add(name="p" * 48)
+        pod.spec.containers.add(workingDir="kube-api-access-xyz").ports.add(name="p" * 48)
+        assert json.loads(text_of(pod)) == served_json(pod)
+
+
 def test_no_text_is_taken_for_the_place_of_a_part() -> None:
     lookalike = b'"\\ud800"'
     revision = apps.ControllerRevision(data={"raw": lookalike})
