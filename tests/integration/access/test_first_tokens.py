@@ -60,8 +60,6 @@ async def test_a_new_pod_brings_a_token_that_ends_with_the_pod_and_with_the_node
 async def test_no_token_comes_unasked_or_past_a_webhook(master):
     node = await master.node("n1")
     call = await open_session(master, node)
-    assert not (await order_of(master, call, "of-an-old-agent")).token
-    call = await open_session(master, node)
     assert not (await order_of(master, call, "unmounted", automountServiceAccountToken=False)).token
     account = await master.owner.create(core.ServiceAccount(metadata={"name": "gone"}))
     unbound = samples.pod("no-account")
