@@ -30,8 +30,9 @@ from orchestra.api.requests.objects import (
     redact_unless_readable,
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
-from orchestra.base.errors import BadRequest
+from orchestra.base.errors import BadRequest, Conflict
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
+from orchestra.objects.copying import copy_of
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.generic.requests import lacks_required_version
 from orchestra.objects.kinds import POD, ApiObject, Kind, wrap
@@ -159,17 +160,25 @@ class ObjectsService:
         representation = await representation_for(self._objects, method, request)
         obj = await representation.from_request(request.object)
         kind = representation.kind
-        if kind.is_built_in and lacks_required_version(obj):
-            # As `kubectl replace` does.
-            stored = await self._objects.get(kind, *namespaced_name(kind, obj))
-            obj.metadata.resourceVersion = stored.metadata.resourceVersion
-        updated = await self._objects.update(
-            obj,
+        update = partial(
+            self._objects.update,
             subresource=subresource,
             dry_run=request.dry_run,
             write_options=representation.write_options(request),
         )
-        return await representation.encode_write_result(updated)
+        if not (kind.is_built_in and lacks_required_version(obj)):
+            return await representation.encode_write_result(await update(obj))
+        # The caller has set no condition, so a concurrent write must not fail the update.
+        name = namespaced_name(kind, obj)
+        while True:
+            version = (await self._objects.get(kind, *name)).metadata.resourceVersion
+            attempt = copy_of(obj)
+            attempt.metadata.resourceVersion = version
+            try:
+                return await representation.encode_write_result(await update(attempt))
+            except Conflict:
+                if (await self._objects.get(kind, *name)).metadata.resourceVersion == version:
+                    raise
 
     async def Patch(self, request: api.PatchRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Patch", request)
