@@ -77,7 +77,7 @@ class StoreMigrator:
             return await self._format() == STORE_FORMAT
         if masters := await self._masters_not_ready():
             why = f"the store is migrated once these masters run this version: {', '.join(masters)}"
-            await self._postpone(f"{why}. Start or upgrade them, or remove those that are gone")
+            await self._postpone(f"{why}. Start or upgrade them, or remove a master that is lost")
             return False
         await import_in_thread("orchestra.migrations.store.runner")
         from orchestra.migrations.store.runner import migrate

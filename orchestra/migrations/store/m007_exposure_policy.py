@@ -1,7 +1,7 @@
 """Up to 0.6.0 nothing was private. This adds an exposure policy under which the nodes serve what they served.
 
-The policy is a part of the default ServiceCIDR, which 0.3.0 lacked. A master takes the policy as the sign
-that it may use a store before its migration, so this comes after those that it must wait for.
+The policy is a part of the default ServiceCIDR, which 0.3.0 lacked. A master serves an unmigrated store
+once it has the policy, so every migration that a master must wait for has a lower number.
 """
 
 from collections.abc import Collection

@@ -188,7 +188,7 @@ class Plugin(Generic[ObjectT]):
         await self.mutate(request)
 
     async def excuse(self, request: Request[ObjectT], violations: list[Violation]) -> list[Violation]:
-        """Returns the violations without those that the write only copies from something that is stored."""
+        """Returns the violations that remain errors. A value copied from a stored object may be excused."""
         return violations
 
     async def admit(self, request: Request[ObjectT]) -> None:
