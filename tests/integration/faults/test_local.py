@@ -92,9 +92,21 @@ async def client(up: Up) -> AsyncIterator[Client]:
         yield found
 
 
+def sockets_and_locks(pid: int) -> list[Path]:
+    """Returns the descriptors of a process that are sockets or hold a lock."""
+    found = []
+    for fd in Path(f"/proc/{pid}/fd").iterdir():
+        # The process may close a descriptor meanwhile.
+        with contextlib.suppress(FileNotFoundError):
+            if fd.is_socket() or "\nlock:" in Path(f"/proc/{pid}/fdinfo/{fd.name}").read_text():
+                found.append(fd)
+    return found
+
+
 async def check_process_faults(up: Up, client: Client) -> None:
     pod = await until_pod_runs(client, "n1", up.mark("n1"))
     agent = up.pid("n1")
+    assert sockets_and_locks(agent) != []
     async with injected(client, "FREEZE", node="n1") as fault:
         assert (fault.local, state_of(agent), is_frozen(pod)) == (True, "T", True)
         with pytest.raises(PreconditionFailed, match=f"orchestra chaos undo {fault.id}"):
@@ -102,7 +114,7 @@ async def check_process_faults(up: Up, client: Client) -> None:
     assert (is_frozen(agent), is_frozen(pod)) == (False, False)
 
     async with injected(client, "KILL", node="n1"):
-        assert len(os.listdir(f"/proc/{agent}/fd")) <= 5
+        assert sockets_and_locks(agent) == []
     async with injected(client, "POWER_OFF", node="n1"):
         assert processes(up.mark("n1")) == []
         assert is_frozen(agent), "a closed connection would tell the masters at once"
