@@ -16,6 +16,8 @@ from pathlib import Path
 
 from scripts.installer.programs import ROOT, TOOLS
 
+_CHECKOUT_VARIABLE = "ORCHESTRA_TEST_RELEASED_CODE"
+
 
 def code_of(revision: str) -> Path:
     """Returns a folder with a commit's source, ready to run. Raises: RuntimeError if this clone lacks it.
@@ -64,9 +66,15 @@ def running_code_of(checkout: Path) -> Iterator[None]:
     """Makes the processes that start in the block run this checkout's code, and cache its bytecode."""
     before = os.environ.copy()
     os.environ["PYTHONPATH"] = f"{checkout}:{checkout / 'agents'}"
+    os.environ[_CHECKOUT_VARIABLE] = str(checkout)
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     try:
         yield
     finally:
         os.environ.clear()
         os.environ.update(before)
+
+
+def is_released_code_running() -> bool:
+    """Whether new processes run other code than this one, because of `running_code_of`."""
+    return _CHECKOUT_VARIABLE in os.environ

@@ -20,6 +20,7 @@ from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
 from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
 from scripts.harness.network import Network
+from scripts.harness.released_code import is_released_code_running
 from tests.integration.clusters import PATIENT_COMMAND
 from tests.waiting import DEADLINE_SECONDS, until_blocking
 
@@ -136,9 +137,9 @@ class NetnsCluster:
 
     def orchestra(self, machine: str, *words: str) -> str:
         """Runs an `orchestra` client command on a machine and returns its output. Raises: CalledProcessError."""
-        if os.environ.get(ENGINE_VARIABLE) == GRPCIO:
-            # grpcio connects from threads of its own, which stay in the network namespace where they started.
-            return self.run(machine, sys.executable, "-c", ORCHESTRA, PATIENT_COMMAND, *words)
+        # grpcio connects from threads of its own, which stay in the network namespace where they started.
+        if os.environ.get(ENGINE_VARIABLE) == GRPCIO or is_released_code_running():
+            return self.run(machine, sys.executable, "-P", "-c", ORCHESTRA, PATIENT_COMMAND, *words)
 
         def on_machine() -> str:
             with self.network.entered(machine):

@@ -40,6 +40,7 @@ def test_what_was_open_stays_open_until_the_owner_closes_it(tmp_path: Path) -> N
             )
             applications.push_server(scene)
             applications.compose_up(scene, "home", files=applications.compose_service(8001, "pi"))
+            service_address = cluster_ip(scene, "early")
         vm = scene.network.address("vm")
         # A new cluster would serve these too.
         public = {
@@ -52,7 +53,7 @@ def test_what_was_open_stays_open_until_the_owner_closes_it(tmp_path: Path) -> N
             Attempt(STRANGER, vm, "TCP", 80, "early.home.arpa"),
             Attempt(STRANGER, vm, "TCP", 8001),
             Attempt(STRANGER, scene.addresses("vm")[1], "UDP", 8001),
-            Attempt(NEIGHBOUR, cluster_ip(scene, "early"), "TCP", 80),
+            Attempt(NEIGHBOUR, service_address, "TCP", 80),
         }
         served = {*public, kept, *inherited}
         wait_for_answers(scene.network, served)

@@ -8,6 +8,7 @@ import os
 import socket
 import ssl
 import subprocess
+import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -21,9 +22,10 @@ import yaml
 from orchestra.base.addresses import host_port
 from orchestra.cli.invocation import Invocation
 from orchestra.cli.main import parse_command_line
+from scripts.harness.released_code import is_released_code_running
 from scripts.site_network.layout import Lan
 from tests.integration.clusters import PATIENT_COMMAND
-from tests.integration.netns_cluster import until
+from tests.integration.netns_cluster import ORCHESTRA, until
 from tests.integration.sites_cluster import POD_PORT, SitesCluster, is_ready
 from tests.waiting import DEADLINE_SECONDS
 
@@ -59,6 +61,10 @@ def command(cluster: SitesCluster, *words: str, token: str = "") -> Result:
         authority = cluster.directory / "authority.pem"
         authority.write_text(cluster.cli("cluster", "authority"))
         flags += [f"--token={token}", f"--certificate-authority={authority}"]
+    if is_released_code_running():
+        line = cluster.within(cluster.first_master, sys.executable, "-P", "-c", ORCHESTRA, *flags, *words)
+        done = subprocess.run(line, capture_output=True, text=True, check=False)
+        return Result(done.returncode, done.stdout, done.stderr)
 
     def on_machine() -> int:
         with cluster.network.entered(cluster.first_master):
