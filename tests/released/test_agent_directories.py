@@ -4,6 +4,7 @@ import importlib
 import itertools
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner import state
 from orchestra_agent.runtime.spawner.server.daemon import STATE_CLASSES
+from tests.needs import needs_root
 from tests.released.conftest import unpack
 from tests.released.site import ROOT, Site
 from tests.released.versions import RELEASED, VERSIONS, old_code
@@ -33,7 +35,7 @@ from tests.waiting import until
 # The system calls by which a migration changes the disk. `open` may create or truncate a file.
 WRITES = {os.open, os.write, os.fsync, os.fdatasync, os.rename, os.replace, os.mkdir, os.unlink, os.utime}
 # What the migrations may change.
-CONVERTED = re.compile(r"format-\d+|kept/configs|identity/secrets.key|images/layers/\w+/facts.json")
+CONVERTED = re.compile(r"format-\d+|kept/configs|identity/secrets.key")
 # An import may write bytecode, which would count among a migration's writes.
 for _module in (*(f"migrations.node.{name}" for name in MIGRATIONS), "security.pki.encryption"):
     importlib.import_module(f"orchestra.{_module}")
@@ -111,7 +113,7 @@ def test_a_directory_opens_whole(node: Path, tmp_path: Path) -> None:
     # A power cut keeps only what was synced. So a sync lies between a change and the rename that relies on it.
     steps = " ".join(name for name in writes if name != "open")
     assert not re.search(r"(write|rename|replace) (rename|replace|utime)", steps)
-    assert steps.endswith("rename fsync")
+    assert steps.endswith("fsync utime fsync")
 
 
 @pytest.mark.parametrize("release", exhaustive_except(["0.3.0", "0.4.0", "0.6.0"], VERSIONS), indirect=True)
@@ -129,22 +131,21 @@ def test_a_directory_opens_whole_after_a_kill_at_each_write(node: Path, tmp_path
 def test_damaged_files_are_left_to_the_agent(tmp_path: Path) -> None:
     unpack(RELEASED / "0.4.0/agent.tar.gz", tmp_path)
     node = tmp_path / "n1"
-    damaged = (node / "kept/configs", *node.glob("images/layers/*/facts.json"))
-    for path in damaged:
-        path.write_bytes(b"\xff\0")
+    damaged = node / "kept/configs"
+    damaged.write_bytes(b"\xff\0")
     migrate(node)
     assert read_format(node) == FORMAT
-    assert {path.read_bytes() for path in damaged} == {b"\xff\0"}
+    assert damaged.read_bytes() == b"\xff\0"
 
 
 def test_a_failed_migration_says_why_and_is_repeated(tmp_path: Path) -> None:
     unpack(RELEASED / "0.3.0/agent.tar.gz", tmp_path)
     node = tmp_path / "n1"
-    (node / "kept/configs.tmp").symlink_to("/dev/full")
-    with pytest.raises(OrchestraError, match=r"the next start tries again: .*No space left"):
+    (node / "kept/configs.tmp").mkdir()
+    with pytest.raises(OrchestraError, match=r"the next start tries again: .*Is a directory"):
         migrate(node)
     assert read_format(node) == 0
-    (node / "kept/configs.tmp").unlink()
+    (node / "kept/configs.tmp").rmdir()
     migrate(node)
     assert read_format(node) == FORMAT
 
@@ -254,6 +255,58 @@ spec: {containers: [{name: c, command: [sh, -c, "echo pid=$$$$; exec sleep 1000"
 """
 
 
+def logged_pids(node: Path) -> list[str]:
+    logs = node.glob("pods/*/logs/c/*.log")
+    return re.findall(r"pid=(\d+)", "".join(path.read_text() for path in logs))
+
+
+def fill(folder: Path, content: bytes) -> None:
+    """Creates files with this content until the disk is full."""
+    folder.mkdir()
+    with pytest.raises(OSError, match="No space left"):  # noqa: PT012
+        for number in itertools.count():
+            (folder / str(number)).write_bytes(content)
+
+
+@needs_root
+@pytest.mark.parametrize("lacks", ["blocks", "inodes"])
+async def test_an_agent_starts_on_a_full_disk_and_keeps_its_pod(tmp_path: Path, lacks: str) -> None:
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    node = disk / "n1"
+    agent = *AGENT, f"--data-dir={node}"
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,nr_inodes=2000", "tmpfs", disk], check=True)
+    unpack(RELEASED / "0.3.0/agent.tar.gz", tmp_path / "old")
+    unpack(RELEASED / "0.4.0/agent.tar.gz", tmp_path / "newer")
+    plain_secrets = (tmp_path / "old/n1/kept/configs").read_bytes()
+    (node / "manifests").mkdir(parents=True)
+    (node / "manifests/p.yaml").write_text(STATIC_POD)
+    async with Site(tmp_path) as site:
+        try:
+            await site.start("last", *agent, "--runtime=host", code=old_code())
+            (pid,) = await until(lambda: logged_pids(node))
+            await site.stop("last")
+            (node / "kept/configs").write_bytes(plain_secrets)
+            subprocess.run(["cp", "-a", tmp_path / "newer/n1/images", node], check=True)
+            fill(disk / "filler", b"x" * 65536 if lacks == "blocks" else b"")
+
+            await site.start("full", *agent, "--runtime=host")
+            await until(site.log("full").read_text, lambda text: "agent started" in text)
+            await site.stop("full")
+            assert (read_format(node), (node / "kept/configs").read_bytes()) == (0, plain_secrets)
+            assert [read_layer(each).size_bytes for each in node.glob("images/layers/*")]
+            assert logged_pids(node) == [pid]
+            assert Path(f"/proc/{pid}").exists()
+
+            shutil.rmtree(disk / "filler")
+            migrate(node)
+            encrypted = (node / "kept/configs").read_bytes()
+            assert secret_encryption.decrypt(encrypted, node) == plain_secrets != encrypted
+        finally:
+            await site.printed(*agent, "--reset")
+            subprocess.run(["umount", "--lazy", disk], check=True)
+
+
 @pytest.mark.parametrize("version", exhaustive_except(VERSIONS[-2:-1], VERSIONS[:-1]))
 async def test_a_spawner_that_is_too_old_is_refused_and_keeps_its_pods(tmp_path: Path, version: str) -> None:
     node = tmp_path / "n1"
@@ -261,14 +314,10 @@ async def test_a_spawner_that_is_too_old_is_refused_and_keeps_its_pods(tmp_path:
         path.parent.mkdir(parents=True)
         path.write_text(text)
 
-    def logged_pids() -> list[str]:
-        logs = node.glob("pods/*/logs/c/*.log")
-        return re.findall(r"pid=(\d+)", "".join(path.read_text() for path in logs))
-
     async with Site(tmp_path) as site:
         try:
             await site.start("n1", *AGENT, "--runtime=host", code=old_code(version))
-            (pid,) = await until(logged_pids)
+            (pid,) = await until(lambda: logged_pids(node))
             await site.stop("n1")
             before = files_of(node)
             code, output = await site.program(sys.executable, "-m", "orchestra", *AGENT, "--runtime=host")

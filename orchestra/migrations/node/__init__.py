@@ -5,6 +5,9 @@ disk.
 
 A migration runs before the agent opens anything, while pods may be running. It uses none of the agent's code,
 because the forms that it reads and writes are fixed. It skips damaged files, which the agent handles.
+
+A full disk postpones a migration to the next start, because only a running agent frees space. So the agent
+must be able to run with the old form.
 """
 
 import importlib
@@ -14,11 +17,14 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import NewerFormat, OrchestraError
-from orchestra.store.persistence.disk import SystemDisk
+from orchestra.base.log import get_logger
+from orchestra.store.persistence.disk import NO_SPACE_ERRNOS, SystemDisk
+
+log = get_logger("agent")
 
 # Each of these modules has the function `migrate(data_dir)`, whose writes are durable when it returns. It
 # syncs its folders even if it finds nothing to do, because a killed run may have renamed a file there.
-MIGRATIONS: Final = ("m001_encrypted_secrets", "m002_layer_metadata")
+MIGRATIONS: Final = ("m001_encrypted_secrets",)
 FORMAT: Final = len(MIGRATIONS)
 # A directory without any of these folders has no agent's data, though an installer may have put files there.
 _DATA_FOLDERS: Final = ("kept", "images", "volumes")
@@ -38,7 +44,7 @@ def read_format(data_dir: Path) -> int:
 
 
 def migrate(data_dir: Path) -> None:
-    """Brings a directory, whose lock the caller holds, to today's format. Raises: OrchestraError."""
+    """Brings a locked directory to today's format, unless its disk is full. Raises: OrchestraError."""
     try:
         found = read_format(data_dir)
         if found == 0 and not any((data_dir / name).exists() for name in _DATA_FOLDERS):
@@ -48,9 +54,10 @@ def migrate(data_dir: Path) -> None:
             importlib.import_module(f"{__name__}.{name}").migrate(data_dir)
             _raise_format(data_dir, number - 1, number)
     except OSError as error:
-        raise OrchestraError(
-            f"cannot convert {data_dir} for this version, and the next start tries again: {error}"
-        ) from error
+        problem = f"cannot convert {data_dir} for this version, and the next start tries again"
+        if error.errno not in NO_SPACE_ERRNOS:
+            raise OrchestraError(f"{problem}: {error}") from error
+        log.warning(problem, why=error)
 
 
 def _raise_format(data_dir: Path, old: int, new: int) -> None:

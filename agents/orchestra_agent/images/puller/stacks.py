@@ -32,14 +32,14 @@ class UnpackedLayer(NamedTuple):
 
 
 def read_layer(folder: Path) -> UnpackedLayer:
-    """Reads the metadata of the layer in this folder. Raises: OSError."""
+    """Reads the metadata of the layer in this folder, in which two keys are optional. Raises: OSError."""
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     return UnpackedLayer(
         folder / FILES_FOLDER,
         metadata["size_bytes"],
         implied=frozenset(metadata["implied"]),
-        with_whiteouts=frozenset(metadata["with_whiteouts"]),
-        has_stand_ins=metadata["has_stand_ins"],
+        with_whiteouts=frozenset(metadata.get("with_whiteouts", ())),
+        has_stand_ins=metadata.get("has_stand_ins", False),
     )
 
 
