@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import FrameType
 
@@ -268,14 +268,22 @@ def fill(folder: Path, content: bytes) -> None:
             (folder / str(number)).write_bytes(content)
 
 
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[Path]:
+    folder = tmp_path / "disk"
+    folder.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,nr_inodes=2000", "tmpfs", folder], check=True)
+    yield folder
+    subprocess.run(["umount", "--lazy", folder], check=True)
+
+
 @needs_root
 @pytest.mark.parametrize("lacks", ["blocks", "inodes"])
-async def test_an_agent_starts_on_a_full_disk_and_keeps_its_pod(tmp_path: Path, lacks: str) -> None:
-    disk = tmp_path / "disk"
-    disk.mkdir()
+async def test_an_agent_starts_on_a_full_disk_and_keeps_its_pod(
+    tmp_path: Path, disk: Path, lacks: str
+) -> None:
     node = disk / "n1"
     agent = *AGENT, f"--data-dir={node}"
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,nr_inodes=2000", "tmpfs", disk], check=True)
     unpack(RELEASED / "0.3.0/agent.tar.gz", tmp_path / "old")
     unpack(RELEASED / "0.4.0/agent.tar.gz", tmp_path / "newer")
     plain_secrets = (tmp_path / "old/n1/kept/configs").read_bytes()
@@ -287,7 +295,7 @@ async def test_an_agent_starts_on_a_full_disk_and_keeps_its_pod(tmp_path: Path, 
             (pid,) = await until(lambda: logged_pids(node))
             await site.stop("last")
             (node / "kept/configs").write_bytes(plain_secrets)
-            subprocess.run(["cp", "-a", tmp_path / "newer/n1/images", node], check=True)
+            await site.output_of("cp", "-a", "newer/n1/images", node)
             fill(disk / "filler", b"x" * 65536 if lacks == "blocks" else b"")
 
             await site.start("full", *agent, "--runtime=host")
@@ -304,7 +312,6 @@ async def test_an_agent_starts_on_a_full_disk_and_keeps_its_pod(tmp_path: Path, 
             assert secret_encryption.decrypt(encrypted, node) == plain_secrets != encrypted
         finally:
             await site.printed(*agent, "--reset")
-            subprocess.run(["umount", "--lazy", disk], check=True)
 
 
 @pytest.mark.parametrize("version", exhaustive_except(VERSIONS[-2:-1], VERSIONS[:-1]))
