@@ -19,6 +19,7 @@ from orchestra.objects.pods.isolation import NAMESPACES_DENIED, NO_IMAGES_LABEL,
 from orchestra.objects.pods.network import OPEN_POD_PORTS, PORTS_CLOSED
 from orchestra.objects.pods.path_faults import PathFaultType, faults_in
 from orchestra.objects.pods.readiness import has_too_old_agent, is_site_cut_off
+from orchestra.objects.pods.static_pods import STATIC_PODS_HIDDEN
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 
@@ -52,6 +53,10 @@ _CONDITIONS: Final = {
     (ACTORS_CRASHING, "True"): (
         "an actor of the agent keeps crashing",
         "see `orchestra actors node/NAME`, and read that agent's log",
+    ),
+    (STATIC_PODS_HIDDEN, "True"): (
+        "a static pod runs without a mirror pod",
+        "correct its manifest there, or remove the obstacle and restart that agent",
     ),
 }
 # The conditions that list pods which lack a protection until they are replaced: a finding's id and problem.
@@ -237,7 +242,7 @@ def _condition_findings(nodes: Sequence[core.Node]) -> Iterator[Finding]:
             # With the agent's flag --network=host, the user has turned off the pod network. That is no fault.
             if (each.type, each.status) in _CONDITIONS and not each.message.endswith("with --network=host"):
                 messages[each.type, each.status][node.metadata.name] = each.message
-                if each.type in (ACTORS_CRASHING, PORTS_CLOSED) or (
+                if each.type in (ACTORS_CRASHING, PORTS_CLOSED, STATIC_PODS_HIDDEN) or (
                     each.type == "PodNetwork" and each.reason != "HostNetwork"
                 ):
                     broken.add((each.type, each.status))

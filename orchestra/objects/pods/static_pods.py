@@ -16,6 +16,8 @@ SOURCE: Final = "kubernetes.io/config.source"
 FROM_FILE: Final = "file"
 # The annotation that marks a mirror pod. Its value is the static pod's hash.
 MIRROR: Final = "kubernetes.io/config.mirror"
+# The Node condition that exists while a static pod runs without a mirror pod. Its message says why.
+STATIC_PODS_HIDDEN: Final = "StaticPodsHidden"
 # The UID prefix of the ingress proxy's pods. No pod from the API or from a file has such a UID.
 PROXY_UID_PREFIX: Final = "proxy"
 # The name prefixes of the proxy's pods. The PROXY pod runs the proxy. If the agent does not run as root, one

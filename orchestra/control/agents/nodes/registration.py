@@ -29,6 +29,7 @@ from orchestra.objects.nodes.reboot_conditions import REBOOT_CONDITIONS
 from orchestra.objects.pods.isolation import CDI_DEVICES, CDI_DEVICES_MAX, CDI_NAME, OLD_FILE_VIEW
 from orchestra.objects.pods.network import OPEN_POD_PORTS, POD_NETWORK, POLICIES_ENFORCED, PORTS_CLOSED
 from orchestra.objects.pods.resources import amount_of, is_extended
+from orchestra.objects.pods.static_pods import STATIC_PODS_HIDDEN
 from orchestra.objects.volumes import MIRRORS_SUPPORTED
 from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
 from orchestra.pb import agent_v1_pb2 as agent
@@ -241,7 +242,7 @@ def update_node_status(node: core.Node, register: agent.Register) -> bool:
     update_conditions(node, register.conditions)
     # These conditions are removed from the Node when the agent no longer reports them.
     optional = {POLICIES_ENFORCED, MIRRORS_SUPPORTED, DISK_FAILURE, *REBOOT_CONDITIONS, *_PASSING_CONDITIONS}
-    _remove_unreported(node, optional, register.conditions)
+    _remove_unreported(node, optional | {STATIC_PODS_HIDDEN}, register.conditions)
     _update_images(node, register.images)
     _update_kubelet_port(node, register.kubelet_port)
     return bool(status != before)

@@ -16,6 +16,7 @@ from typing import Final
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.errors import (
+    AlreadyExists,
     ApiError,
     Conflict,
     DeadlineExceeded,
@@ -27,6 +28,7 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
+from orchestra.control.agents.reports.missing_mirrors import MissingMirrors
 from orchestra.control.agents.reports.pod_status import merged_status
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.references import config_references
@@ -93,6 +95,7 @@ class PodReportWriter:
         # The tasks that hold one of the write slots.
         self._slot_holders: set[object] = set()
         self._ingress_proxy_lock = asyncio.Lock()
+        self._missing_mirrors = MissingMirrors(objects, node)
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -271,12 +274,16 @@ class PodReportWriter:
 
     async def _write_mirror(self, report: agent.PodReport) -> None:
         """Creates, replaces or removes a static pod's mirror, to match the manifest on the node."""
+        if report.finished:
+            await self._missing_mirrors.discard(report)
         found: core.Pod | None = None
         with contextlib.suppress(NotFound):
             found = await self._objects.get(POD, report.namespace, report.name)
         wanted = mirror_of(report.manifest)
         if found is not None and not (mirrored_hash(found) and found.spec.nodeName == self._node):
             log.warning("no mirror for a static pod: its name is taken", node=self._node, pod=report.name)
+            if not report.finished:
+                await self._missing_mirrors.add(report, "another pod has its name")
             return
         if found is not None and (report.finished or mirrored_hash(found) != mirrored_hash(wanted)):
             if report.finished and mirrored_hash(found) != mirrored_hash(wanted):
@@ -290,12 +297,21 @@ class PodReportWriter:
         if report.finished:
             return
         if found is None:
-            self._check_mirror(wanted, report)
-            found = await self._objects.create(wanted)
+            found = await self._create_mirror(wanted, report)
+        await self._missing_mirrors.discard(report)
         mirror_report = agent.PodReport()
         mirror_report.CopyFrom(report)
         mirror_report.uid = found.metadata.uid
         await self._write_status(mirror_report)
+
+    async def _create_mirror(self, mirror: core.Pod, report: agent.PodReport) -> core.Pod:
+        try:
+            self._check_mirror(mirror, report)
+            return await self._objects.create(mirror)
+        except ApiError as error:
+            if not isinstance(error, (AlreadyExists, *_TRANSIENT_ERRORS)):
+                await self._missing_mirrors.add(report, str(error))
+            raise
 
     def _check_mirror(self, mirror: core.Pod, report: agent.PodReport) -> None:
         """Checks that the node may create this mirror pod. Raises: Forbidden.
