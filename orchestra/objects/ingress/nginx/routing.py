@@ -70,10 +70,10 @@ SETTINGS: Final[dict[str, Declaration]] = {
     "strict-validate-path-type": no_effect("Any character of a path is safe, and is accepted with any type."),
 }
 
-# A URL that agents without `Redirect.location` can redirect to. The groups are the scheme, the host, the
-# port, and either $request_uri or a path.
+# A URL with no variable but a final $request_uri. The groups are the scheme, the host, the port and that
+# variable.
 _PLAIN_URL: Final = re.compile(
-    r"(https?)://([a-z0-9.-]+)(?::([0-9]{1,5}))?(?:(/?\$request_uri)|(/[\w.~!&'()*+,;=:@%/-]*))?", re.ASCII
+    r"(https?)://([a-z0-9.-]+)(?::([0-9]{1,5}))?(?:(/?\$request_uri)|/[\w.~!&'()*+,;=:@%/-]*)?", re.ASCII
 )
 _HOST_AND_PORT: Final = re.compile(r"[A-Za-z0-9._-]+(:[0-9]{1,5})?")
 _parse_status: Final = choice_parser("301", "302", "303", "307", "308")
@@ -174,14 +174,12 @@ def _parse_redirect(reader: AnnotationReader, url: str) -> routes.Redirect:
     plain = _PLAIN_URL.fullmatch(url)
     if plain is None:
         return routes.Redirect(location=location)
-    scheme, host, port, request_uri, path = plain.groups()
+    scheme, host, port, request_uri = plain.groups()
     if names.dns_subdomain(host) or int(port or 0) >= 1 << 16:
         raise ValueError("a URL with a valid host name and port")
-    redirect = routes.Redirect(scheme=scheme, host=host, port=int(port or 0))
-    if not request_uri:
-        redirect.path.whole = path or "/"
-        redirect.location = location
-    return redirect
+    if request_uri:
+        return routes.Redirect(scheme=scheme, host=host, port=int(port or 0))
+    return routes.Redirect(location=location)
 
 
 def _parse_app_root(reader: AnnotationReader, path: str) -> routes.Redirect | None:
@@ -189,10 +187,7 @@ def _parse_app_root(reader: AnnotationReader, path: str) -> routes.Redirect | No
         raise ValueError("a path")
     if path == "/":
         return None
-    redirect = routes.Redirect(status=302, location=location_template(path, reader))
-    if not re.search(r"[$?#]", path):
-        redirect.path.whole = path
-    return redirect
+    return routes.Redirect(status=302, location=location_template(path, reader))
 
 
 def _parse_upstream_host(reader: AnnotationReader, value: str) -> str:

@@ -188,9 +188,7 @@ def test_redirects_and_time_outs():
     )
     assert rule.redirect == routes.Redirect(status=308, scheme="https", host="b.org")
     rule = only_rule(ingress("i", "a.org/ one", temporal_redirect="http://b.org:81/x"))
-    assert rule.redirect == routes.Redirect(
-        status=302, scheme="http", host="b.org", port=81, path={"whole": "/x"}, location="http://b.org:81/x"
-    )
+    assert rule.redirect == routes.Redirect(status=302, location="http://b.org:81/x")
     hosts = hosts_of(ingress("i", "a.org/ one", app_root="/ui", from_to_www_redirect="true"))
     assert answers(hosts, {"a.org/": 302, "a.org/ui": "one:80", "www.a.org/x": 308})
     made = ingress(
