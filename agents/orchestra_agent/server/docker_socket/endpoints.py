@@ -340,8 +340,7 @@ def _seconds_until(time_ns: int) -> float | None:
 
 def _log_options(query: Query, until_ns: int) -> logs.LogOptions:
     follows = parameters.flag(query, "follow") and not 0 < until_ns < time.time_ns()
-    # The timestamps are for an agent that sends no records.
-    options = logs.LogOptions(follow=follows, as_records=True, timestamps=True, all_runs=True)
+    options = logs.LogOptions(follow=follows, as_records=True, all_runs=True)
     if re.fullmatch("[0-9]{1,18}", query.text("tail")):
         options.tail_lines = int(query.text("tail"))
     if since_ns := parameters.time_ns(query, "since"):

@@ -135,9 +135,7 @@ def plan(observed: SleepObserved, state: SleepState, now_ns: int) -> SleepPlan:
     elif observed.survey_result is not None and state.is_survey_pending:
         state = _after_survey(state, observed.survey_result, required_idle_ns=observed.idle_ns, now_ns=now_ns)
     if state.failed_surveys >= FAILED_SURVEYS_BEFORE_EVENT:
-        obstacle = (
-            f"{_nodes_phrase(state.silent_nodes, 'does', 'do')} not say whether its Services are in use"
-        )
+        obstacle = _silence_of(state.silent_nodes)
     due_ns = max(state.idle_since_ns + observed.idle_ns, state.retry_at_ns)
     if now_ns < due_ns:
         return SleepPlan(
@@ -207,9 +205,8 @@ def _obstacle(observed: SleepObserved) -> str:
     return ""
 
 
-def _nodes_phrase(names: Sequence[str], singular_verb: str, plural_verb: str) -> str:
-    """Returns the subject and the verb of a sentence about nodes, such as 'the node "a" and 2 more run'."""
-    first = f'the node "{min(names)}"'
-    return (
-        f"{first} {singular_verb}" if len(names) == 1 else f"{first} and {len(names) - 1} more {plural_verb}"
-    )
+def _silence_of(nodes: Sequence[str]) -> str:
+    """Returns the obstacle that these nodes have not answered the surveys."""
+    first = f'the node "{min(nodes)}"'
+    subject = f"{first} does" if len(nodes) == 1 else f"{first} and {len(nodes) - 1} more do"
+    return f"{subject} not say whether its Services are in use"
