@@ -81,7 +81,7 @@ async def fill(
     """
     await _check_node(claim, node)
     name = f"from-backup-{secrets.token_hex(4)}"
-    # Masters and agents before 0.6 ignore the annotation RESTORING, so a pod may have used a new volume.
+    # A user can remove the annotation RESTORING at any time, so a pod may have used a new volume.
     was_unused = is_new and not await _has_scheduled_pods(claim)
 
     def add_snapshot(copies: Copies) -> None:

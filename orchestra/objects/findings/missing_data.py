@@ -56,7 +56,7 @@ GoodBackups = Callable[[str], Awaitable[Sequence[GoodBackup]]]
 
 def lacks_folder(volume: storage.PersistentVolume) -> bool:
     """Whether the node of a provisioned volume has reported that its folder is gone."""
-    # Earlier agents give other advice.
+    # An agent of 0.7.0 gives other advice after the comma.
     return FOLDER_IS_MISSING.partition(",")[0] in volume.metadata.annotations.get(FAILURE, "")
 
 

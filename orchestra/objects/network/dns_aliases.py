@@ -42,7 +42,7 @@ def split_aliases(text: str) -> list[str]:
 def aliases_of(service: core.Service) -> list[str]:
     """Returns a Service's aliases in lower case, since DNS ignores case.
 
-    Invalid ones are left out. A master of an earlier release stores the annotation without validating it.
+    Invalid ones are left out. Earlier releases stored the annotation without validating it.
     """
     aliases = split_aliases(service.metadata.annotations.get(DNS_ALIASES, ""))[:ALIASES_MAX]
     return list(dict.fromkeys(alias.lower() for alias in aliases if alias_problem(alias) is None))

@@ -46,7 +46,7 @@ def is_agent_condition(condition_type: str) -> bool:
 def health_condition(pod: core.Pod, container: str) -> core.PodCondition | None:
     """Returns the condition that describes the health of a container with Docker options, or None.
 
-    If such a container runs and has no condition, its node's agent is too old to know Docker options.
+    A running container has none if an earlier release has started it without its Docker options.
     """
     wanted = HEALTH_CONDITION_PREFIX + container
     return next((each for each in pod.status.conditions if each.type == wanted), None)

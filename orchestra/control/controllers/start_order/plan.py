@@ -123,7 +123,7 @@ def _wait_for_dependencies(
     try:
         dependencies = parse_dependencies(pod.metadata.annotations.get(DEPENDS_ON, "[]"))
     except ValueError as error:
-        # A master of an earlier release stores the annotation without validating it.
+        # Earlier releases stored the annotation without validating it.
         return Wait(pod, f"The annotation {DEPENDS_ON} is invalid: {error}", is_failure=True)
     has_waited_long = wall_ns - ns_of(pod.metadata.creationTimestamp) >= OPTIONAL_WAIT_NS
     waits = []

@@ -1,7 +1,6 @@
 """Finds the Docker options that the Pod Security levels forbid.
 
-Admission checks them, and the agent checks again, because a master of an earlier release admits the
-annotation without reading it.
+Admission checks them, and the agent checks again, for static pods and for pods that predate a check.
 """
 
 from collections.abc import Iterator

@@ -67,7 +67,7 @@ class RouteActions:
                 # The proxy answers 500 to the share of the requests that goes to this empty backend.
                 backend = routes.Backend()
             if backend.HasField("redirect"):
-                # An agent that does not know a backend's redirect must not forward the requests instead.
+                # The proxy answers these requests itself, so the backend needs no Service.
                 backend.ClearField("service")
             if backend.HasField("access") and rule.HasField("access"):
                 self._record_unresolved(_unsupported_auth("can be used only once for a request"))
