@@ -18,8 +18,14 @@ from orchestra.objects.syntax.yaml_errors import explain, explain_foreign_syntax
 # libyaml's parser, if PyYAML was built with it, is ten times as fast.
 LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
-# Directives between documents follow a `...`, and are part of the separator.
-_SEPARATOR = re.compile(r"^(?:\.\.\. *+\n(?:%[^\n]*+\n)++)?---(?=[ \t\r\n]|\Z)", re.MULTILINE)
+_SEPARATOR = re.compile(r"^---(?=[ \t\r\n]|\Z)", re.MULTILINE)
+# A document's directives with their comments and blank lines, and the `...` that may end the previous one.
+_PROLOGUE = re.compile(
+    r"^(?:\.\.\. *+\n)?%(?:YAML|TAG)[ \t][^\n]*+\n(?:[ \t\r]*+(?:[%#][^\n]*+)?\n)*+", re.MULTILINE
+)
+_TAG_DIRECTIVE = re.compile(r"^%TAG[ \t].*", re.MULTILINE)
+# The parser compares each %TAG with all the others, and copies its prefix into every tag that uses it.
+_TAG_DIRECTIVES_CHARS_MAX = 1000
 # Matches a text that has only directives (`%YAML 1.1`), comments and blank lines.
 _DIRECTIVES = re.compile(r"(?:[ \t\r]*+(?:[%#][^\n]*+)?(?:\n|\Z))*+")
 _INTEGER = re.compile(r"[-+]?(0[xX][0-9a-fA-F]+|0[bB][01]+|0[oO]?[0-7]+|0|[1-9][0-9]*)", re.ASCII)
@@ -115,15 +121,26 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     """Splits a stream into documents, each with the number of lines before it.
 
     A `---` at the start of a line is always a separator: YAML does not allow it in a scalar. The rest of that
-    line belongs to the document (`--- {a: b}`). Directives (`%YAML 1.1`) are ignored.
+    line belongs to the document (`--- {a: b}`). So do the `%TAG` directives before it, and other directives
+    are ignored.
     """
     start = line = 0
+    header = ""
     for found in _SEPARATOR.finditer(text):
-        chunk = text[start : found.start()]
-        yield line, "" if _DIRECTIVES.fullmatch(chunk) else chunk
-        line += text.count("\n", start, found.end())
+        prologues = _PROLOGUE.finditer(text, start, found.start())
+        end = next((each.start() for each in prologues if each.end() == found.start()), found.start())
+        chunk = text[start:end]
+        yield line, "" if _DIRECTIVES.fullmatch(chunk) else header + chunk
+        line += header.count("\n") + chunk.count("\n")
+        header = _header(text[end : found.start()])
         start = found.end()
-    yield line, text[start:]
+    yield line, header + text[start:]
+
+
+def _header(prologue: str) -> str:
+    """Returns what the parser needs before a document's text. It has as many lines as the prologue."""
+    lines = "\n".join(line if _TAG_DIRECTIVE.match(line) else "" for line in prologue.split("\n"))
+    return f"{lines}---" if lines.strip() else lines
 
 
 def read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) -> Iterator[Document]:
@@ -131,6 +148,7 @@ def read_chunk(text: str, line_offset: int, budget: Budget, dialect: Dialect) ->
     builder = TreeBuilder(budget, dialect.file, has_secrets=dialect.has_secrets)
     try:
         _check_first_line(text, line_offset)
+        _check_tag_directives(text, line_offset)
         for event in dialect.events(text, line_offset):
             if not isinstance(event, yaml.DocumentEndEvent):
                 _feed(builder, dialect, event, line_offset)
@@ -162,6 +180,12 @@ def _check_first_line(text: str, line_offset: int) -> None:
     message = explain_foreign_syntax(text.lstrip()[:3])
     if message:
         raise Unreadable(line_offset + blank_lines + 1, f"not YAML: {message}")
+
+
+def _check_tag_directives(text: str, line_offset: int) -> None:
+    if sum(map(len, _TAG_DIRECTIVE.findall(text))) > _TAG_DIRECTIVES_CHARS_MAX:
+        message = f"the %TAG directives have more than {_TAG_DIRECTIVES_CHARS_MAX} characters"
+        raise Unreadable(line_offset + 1, message)
 
 
 def _feed(builder: TreeBuilder, dialect: Dialect, event: Any, line_offset: int) -> None:

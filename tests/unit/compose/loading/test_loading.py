@@ -239,6 +239,27 @@ def test_each_document_may_have_directives():
     assert refusal(single(text + "x-b: *c")).startswith('compose.yaml:8: alias "*c"')
 
 
+@pytest.mark.parametrize("end", ["...\n", "... # end\n# next\n", ""])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+def test_a_tag_directive_applies_to_the_next_document_only(end, newline):
+    first = "%YAML 1.2\n%TAG !y! tag:yaml.org,2002:\n# the first\n\n---\n"
+    first += "services: {a: {image: !y!str 5, user: me}}\n"
+    second = "%TAG !e! !re\n--- {services: {a: {user: !e!set null}}}\n"
+    text = (first + end + second).replace("\n", newline)
+    service = load_bytes({"compose.yaml": text.encode()}).model["services"]["a"]
+    assert service["image"] == "5"
+    assert "user" not in service
+    line = text.count("\n") + 2
+    assert refusal(single(text + "---\nx-a: !e!set b")).startswith(
+        f"compose.yaml:{line}: not YAML: found undefined tag handle"
+    )
+
+
+def test_tag_directives_are_limited():
+    text = "".join(f"%TAG !e{number}! !a\n" for number in range(100)) + "---\nservices: {}\n"
+    assert "the %TAG directives have more than 1000 characters" in refusal(single(text))
+
+
 def test_an_escape_that_is_no_character_is_refused_by_the_parser_for_unusual_anchors_too():
     assert refusal(single('x-a: &a.b 1\nx-b: "\\ud800"')).startswith("compose.yaml:2: an escape from")
 
