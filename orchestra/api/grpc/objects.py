@@ -9,6 +9,7 @@ Most handlers return encoded responses, which are assembled from the stored byte
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -30,11 +31,9 @@ from orchestra.api.requests.objects import (
     redact_unless_readable,
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
-from orchestra.base.errors import BadRequest, Conflict
+from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
-from orchestra.objects.copying import copy_of
 from orchestra.objects.envelopes import envelope
-from orchestra.objects.generic.requests import lacks_required_version
 from orchestra.objects.kinds import POD, ApiObject, Kind, wrap
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import api_v1_pb2 as api
@@ -42,7 +41,6 @@ from orchestra.pb import autoscaling, meta, policy
 from orchestra.store.objects import ObjectBatch, ObjectStore
 from orchestra.store.objects.encoding import with_expanded_fields
 from orchestra.store.objects.verbs.patching import parse_patch
-from orchestra.store.objects.verbs.writer import namespaced_name
 
 # The size limit of a list page for Orchestra's own client. It is large because a user's script might ignore
 # the continue token. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.
@@ -158,27 +156,14 @@ class ObjectsService:
 
     async def _update(self, method: str, request: api.UpdateRequest, subresource: str) -> bytes:
         representation = await representation_for(self._objects, method, request)
-        obj = await representation.from_request(request.object)
-        kind = representation.kind
-        update = partial(
-            self._objects.update,
+        options = representation.write_options(request)
+        updated = await self._objects.update(
+            await representation.from_request(request.object),
             subresource=subresource,
             dry_run=request.dry_run,
-            write_options=representation.write_options(request),
+            write_options=replace(options, is_version_optional=representation.kind.is_built_in),
         )
-        if not (kind.is_built_in and lacks_required_version(obj)):
-            return await representation.encode_write_result(await update(obj))
-        # The caller has set no condition, so a concurrent write must not fail the update.
-        name = namespaced_name(kind, obj)
-        while True:
-            version = (await self._objects.get(kind, *name)).metadata.resourceVersion
-            attempt = copy_of(obj)
-            attempt.metadata.resourceVersion = version
-            try:
-                return await representation.encode_write_result(await update(attempt))
-            except Conflict:
-                if (await self._objects.get(kind, *name)).metadata.resourceVersion == version:
-                    raise
+        return await representation.encode_write_result(updated)
 
     async def Patch(self, request: api.PatchRequest, context: Context) -> bytes:
         representation = await representation_for(self._objects, "Patch", request)

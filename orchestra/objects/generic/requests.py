@@ -27,14 +27,9 @@ _PROTECTED_PREFIXES: Final = (
 )
 
 
-def lacks_required_version(obj: ApiObject) -> bool:
-    """Whether the object has no resourceVersion, although an update of its kind demands one."""
-    return not obj.metadata.resourceVersion and strategy_of(kind_of(obj)).update_requires_resource_version
-
-
 def check_version_given(obj: ApiObject) -> None:
-    """Raises Invalid for an update that `lacks_required_version`."""
-    if lacks_required_version(obj):
+    """Raises Invalid if the object has no resourceVersion, although an update of its kind demands one."""
+    if not obj.metadata.resourceVersion and strategy_of(kind_of(obj)).update_requires_resource_version:
         violation = Violation("metadata.resourceVersion", "Invalid value: 0: must be specified for an update")
         raise invalid(kind_of(obj).resource, obj.metadata.name, [violation])
 

@@ -25,6 +25,8 @@ class WriteOptions:
     # Whether a write of a subresource, such as `status`, also stores labels and annotations, as it does in
     # Kubernetes. Controllers and gRPC clients may send a status without them, which must not erase them.
     subresource_writes_metadata: bool = False
+    # Whether an update without a resourceVersion is unconditional even if its kind demands one.
+    is_version_optional: bool = False
     # For a controller's create: the stored object from which it has copied the new one, such as a pod's
     # ReplicaSet. The copy may have that object's violations. No API request can set this.
     made_from: ApiObject | None = None

@@ -86,7 +86,7 @@ async def test_update_is_optimistic(api: ObjectApi, store: MemoryStore, kind: Ki
         "please apply your changes to the latest version and try again"
     )
     second.metadata.ClearField("resourceVersion")
-    # The gRPC API fills in the stored version, as `kubectl replace` does.
+    # The gRPC API needs no version for any built-in kind, like `kubectl replace`.
     if not isinstance(api, Client) and strategy_of(kind).update_requires_resource_version:
         with pytest.raises(Invalid, match="must be specified for an update"):
             await api.update(second)

@@ -217,7 +217,8 @@ class Writer:
             if wanted.metadata.resourceVersion == "0":
                 wanted.metadata.ClearField("resourceVersion")
             requests.check_uid(kind, namespace, name, wanted.metadata.uid, old.metadata.uid)
-            requests.check_version_given(wanted)
+            if not write_options.is_version_optional:
+                requests.check_version_given(wanted)
             if not subresource:
                 keep_private(kind, wanted, old, write_options)
             return wanted
