@@ -17,6 +17,7 @@ from orchestra.objects.kinds import kind_of
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.network.sites import SITE_LABEL, UPLINK_ANNOTATION
 from orchestra.objects.own_names import RESTORER
+from orchestra.objects.pods.network import POLICIES_ENFORCED
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.objects import ObjectStore
@@ -253,6 +254,15 @@ def without_selector(made):
     return made
 
 
+async def report_agent(objects, name, version, policies_enforced):
+    def change(live):
+        live.status.nodeInfo.kubeletVersion = f"v1.37.2+orchestra.{version}"
+        del live.status.conditions[:]
+        live.status.conditions.add(type=POLICIES_ENFORCED, status=policies_enforced)
+
+    await objects.mutate(kinds.NODE, "", name, change, subresource="status")
+
+
 def with_handler(handler):
     made = sample(kinds.RUNTIME_CLASS, "web")
     made.handler = handler
@@ -265,14 +275,12 @@ def with_handler(handler):
         (lambda: ingress("web", "wiki.home.arpa/ web"), "0.7.0", "0.8.0.dev0"),
         (lambda: without_selector(service("web", "NodePort")), "0.7.0", "0.10.0"),
         (lambda: with_handler("edera"), "0.7.0", "0.8.0"),
+        (lambda: sample(kinds.NETWORK_POLICY, "web"), "0.7.0", "0.8.0"),
     ],
 )
 async def test_a_protection_waits_for_the_nodes_that_would_ignore_it(home, make, refused_for, accepted_for):
     async def run(version):
-        def change(live):
-            live.status.nodeInfo.kubeletVersion = f"v1.37.2+orchestra.{version}"
-
-        await home.mutate(kinds.NODE, "", "vm", change, subresource="status")
+        await report_agent(home, "vm", version, policies_enforced="False")
 
     by_user = WriteOptions("kubectl")
     await home.delete(kinds.NODE, "", "pi")
@@ -288,6 +296,11 @@ async def test_a_protection_waits_for_the_nodes_that_would_ignore_it(home, make,
     edited = annotated(make(), {"a": "b"})
     edited.metadata.resourceVersion = made.metadata.resourceVersion
     await home.update(edited, write_options=by_user)
+
+
+async def test_a_network_policy_does_not_wait_for_an_older_node_that_filters(home):
+    await report_agent(home, "pi", "0.7.0", policies_enforced="True")
+    await home.create(sample(kinds.NETWORK_POLICY, "web"), write_options=WriteOptions("kubectl"))
 
 
 # -- what is deleted and comes back ----------------------------------------------------------------
