@@ -4,13 +4,17 @@ An endpoint's *host name* is the HOST in HOST.SERVICE.NAMESPACE.svc.DOMAIN: its 
 address in the form `10-0-0-1`. Addresses are packed into 4 or 16 bytes.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import partial
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import core
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
+
+# A Service, and a host name below it. The host name is b"" for a cluster IP.
+Owner: TypeAlias = tuple[ServiceKey, bytes]
 
 
 class ServiceHost(NamedTuple):
@@ -45,6 +49,48 @@ def is_headless(service: core.Service) -> bool:
     return service.spec.clusterIP == "None"
 
 
+class _ReverseIndex:
+    """Maps addresses to their owners. It is built at the first lookup, and then covers every Service."""
+
+    def __init__(
+        self, catalog: ServiceCatalog, hosts_of: Callable[[ServiceKey], dict[bytes, ServiceHost]]
+    ) -> None:
+        self._catalog = catalog
+        self._hosts_of = hosts_of
+        self._is_built = False
+        self._owners: dict[bytes, list[Owner]] = {}
+        # Each Service's keys in `_owners`, used to remove its entries when it changes.
+        self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
+
+    def owners(self, address: bytes) -> list[Owner]:
+        if not self._is_built:
+            self._is_built = True
+            for key in self._catalog.service_keys():
+                self._add(key)
+        return self._owners.get(address, [])
+
+    def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
+        """Returns the addresses whose `owners` may differ now."""
+        if not self._is_built:
+            return ()
+        before = self._addresses_by_service.pop(key, ())
+        for address in before:
+            if others := [owner for owner in self._owners.pop(address, ()) if owner[0] != key]:
+                self._owners[address] = others
+        self._add(key)
+        return before + self._addresses_by_service.get(key, ())
+
+    def _add(self, key: ServiceKey) -> None:
+        if self._catalog.service(key) is None:
+            return
+        entries = [
+            (address, name) for name, host in self._hosts_of(key).items() for address in host.addresses
+        ]
+        for address, name in entries:
+            self._owners.setdefault(address, []).append((key, name))
+        self._addresses_by_service[key] = tuple(address for address, _ in entries)
+
+
 class HostIndex:
     """Indexes the catalog by host name and by address. Each index is built when a query first needs it."""
 
@@ -52,12 +98,9 @@ class HostIndex:
         self._catalog = catalog
         # The results of `hosts_of`, by Service and then by host name.
         self._hosts: dict[ServiceKey, dict[bytes, ServiceHost]] = {}
-        # Whether the next two dictionaries have been built. From then on they cover every Service.
-        self._has_reverse_index = False
-        # Maps an address to its (Service, host name) pairs. The host name is b"" for a cluster IP.
-        self._names_by_address: dict[bytes, list[tuple[ServiceKey, bytes]]] = {}
-        # Each Service's keys in `_names_by_address`, used to remove its entries when it changes.
-        self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
+        self.by_target = _ReverseIndex(catalog, self.targets_of)
+        # This one covers the endpoints of all Services, so it is much larger.
+        self.by_endpoint = _ReverseIndex(catalog, partial(self._read_slices, with_unready=False))
 
     def hosts_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:
         """Returns the ready endpoints of a Service, by host name."""
@@ -71,43 +114,24 @@ class HostIndex:
             self._hosts[key] = hosts
         return self._hosts[key]
 
-    def owners(self, address: bytes) -> list[tuple[ServiceKey, bytes]]:
-        """Returns the (Service, host name) pairs that have this address.
+    def targets_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:
+        """Returns the hosts that a Service's clients connect to, by host name.
 
-        That is the Service whose cluster IP it is, or the headless Services with an endpoint there.
+        A Service that is not headless has a single host, whose name is empty and which has the cluster IPs.
         """
-        if not self._has_reverse_index:
-            self._has_reverse_index = True
-            for key in self._catalog.service_keys():
-                self._index(key)
-        return self._names_by_address.get(address, [])
-
-    def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
-        """Updates the indexes for a changed Service. Returns the addresses whose `owners` may differ now."""
-        self._hosts.pop(key, None)
-        if not self._has_reverse_index:
-            return ()
-        before = self._addresses_by_service.pop(key, ())
-        for address in before:
-            if others := [owner for owner in self._names_by_address.pop(address, ()) if owner[0] != key]:
-                self._names_by_address[address] = others
-        self._index(key)
-        return before + self._addresses_by_service.get(key, ())
-
-    def _index(self, key: ServiceKey) -> None:
-        """Adds a Service to the reverse index."""
         service = self._catalog.service(key)
         if service is None:
-            return
+            return {}
         if is_headless(service):
-            entries = [
-                (address, name) for name, host in self.hosts_of(key).items() for address in host.addresses
-            ]
-        else:
-            entries = [(address, b"") for address in cluster_ips(service)]
-        for address, name in entries:
-            self._names_by_address.setdefault(address, []).append((key, name))
-        self._addresses_by_service[key] = tuple(address for address, _ in entries)
+            return self.hosts_of(key)
+        addresses = tuple(cluster_ips(service))
+        ports = tuple((port.name, port.protocol, port.port) for port in service.spec.ports)
+        return {b"": ServiceHost(addresses, ports)} if addresses else {}
+
+    def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
+        """Updates the indexes for a changed Service. Returns the addresses whose owners may differ now."""
+        self._hosts.pop(key, None)
+        return self.by_target.service_changed(key) + self.by_endpoint.service_changed(key)
 
     def _read_slices(self, key: ServiceKey, *, with_unready: bool) -> dict[bytes, ServiceHost]:
         hosts: dict[bytes, ServiceHost] = {}

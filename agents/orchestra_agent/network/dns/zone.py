@@ -30,7 +30,7 @@ from orchestra.objects.pods.dns import DEFAULT_DOMAIN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra_agent.network.dns.aliases import AliasIndex
-from orchestra_agent.network.dns.hosts import HostIndex, ServiceHost, cluster_ips, is_headless, pack_addresses
+from orchestra_agent.network.dns.hosts import HostIndex, pack_addresses
 from orchestra_agent.network.dns.messages import (
     SERVFAIL,
     DnsAnswer,
@@ -138,9 +138,14 @@ class Zone:
         elif (address := parse_reverse_name(name)) is not None:
             apex = name[-2:]
             dependency = address
-            targets = [self._full_name(key, host) for key, host in self._hosts.owners(address)]
-            if not targets and not any(ip_address(address) in each for each in self._ranges):
-                return None, dependency
+            owners = self._hosts.by_target.owners(address)
+            if not owners:
+                if not any(ip_address(address) in each for each in self._ranges):
+                    return None, dependency
+                # CoreDNS always adds these names. Here they never compete with a StatefulSet pod's own name,
+                # or with the name that the LAN has for a machine.
+                owners = self._hosts.by_endpoint.owners(address)
+            targets = [self._full_name(key, host) for key, host in owners]
             pointers = [_pointer_record(name, each) for each in targets[:max_records] if is_valid_name(each)]
             found = _answer_with_type(pointers, type_) if pointers else _NXDOMAIN
         elif namespace and name and self.has_short_name(namespace, name):
@@ -226,7 +231,7 @@ class Zone:
         if len(prefix) == 1 and not prefix[0].startswith(b"_"):
             host = self._hosts.hosts_of(key).get(prefix[0])
             return _answer_with_addresses(name, host.addresses if host else (), type_, max_records)
-        hosts = self._targets(key, service)
+        hosts = self._hosts.targets_of(key)
         if not prefix and (type_ != RdataType.SRV or not hosts):
             return _answer_with_addresses(
                 name, {each for host in hosts.values() for each in host.addresses}, type_, max_records
@@ -256,17 +261,6 @@ class Zone:
                 ).records
         additional = [record for of_host in address_records.values() for record in of_host]
         return DnsAnswer(Rcode.NOERROR, records, additional=additional)
-
-    def _targets(self, key: ServiceKey, service: core.Service) -> dict[bytes, ServiceHost]:
-        """Returns the hosts that a Service's clients connect to, by host name.
-
-        A Service that is not headless has a single host, whose name is empty and which has the cluster IPs.
-        """
-        if is_headless(service):
-            return self._hosts.hosts_of(key)
-        addresses = tuple(cluster_ips(service))
-        ports = tuple((port.name, port.protocol, port.port) for port in service.spec.ports)
-        return {b"": ServiceHost(addresses, ports)} if addresses else {}
 
     def _full_name(self, key: ServiceKey, host: bytes) -> Name:
         service = (key[1].encode(), key[0].encode(), b"svc", *self._domain)

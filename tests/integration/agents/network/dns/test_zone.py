@@ -63,6 +63,8 @@ ANSWERS = [
     (reverse("fd44::2"), "PTR", [f"db-0.{DB}"]),
     (reverse("10.244.0.3"), "PTR", [f"10-244-0-3.{DB}"]),
     (reverse("10.244.0.4"), "PTR", NO_NAME),
+    (reverse("10.244.0.7"), "PTR", [f"10-244-0-7.{WEB}"]),
+    (reverse("10.244.0.8"), "PTR", NO_NAME),
     (reverse("10.96.0.10"), "A", NO_DATA),
 ]
 
@@ -134,6 +136,21 @@ async def test_an_endpoint_of_two_services_keeps_the_name_that_is_left(stage):
     assert await stage.short(pointer, "PTR") == [f"db-0.{DB}", other]
     stage.catalog.remove_slice("shop", "db")
     assert await stage.short(pointer, "PTR") == [other]
+
+
+@staged()
+async def test_an_endpoint_behind_a_cluster_ip_is_named_only_if_it_has_no_other_name(stage):
+    pointer = reverse("10.244.0.8")
+    assert await stage.short(pointer, "PTR") == NO_NAME
+    stage.catalog.set_slice(slice_of("web", endpoint("10.244.0.8"), endpoint("192.0.2.1")))
+    assert await stage.short(pointer, "PTR") == [f"10-244-0-8.{WEB}"]
+    stage.first.says("PTR nas.example.")
+    assert await stage.short(reverse("192.0.2.1"), "PTR") == ["nas.example."]
+    stage.catalog.set_slice(slice_of("db", endpoint("10.244.0.8", "db-0")))
+    assert await stage.short(pointer, "PTR") == [f"db-0.{DB}"]
+    stage.catalog.remove_slice("shop", "db")
+    stage.catalog.remove_slice("shop", "web")
+    assert await stage.short(pointer, "PTR") == NO_NAME
 
 
 @staged()
