@@ -23,6 +23,7 @@ from orchestra.store.objects.guarded_store import GuardedStore
 log = get_logger("master")
 
 SUBJECT: Final = "the cluster's store"
+_MANUAL: Final = "see docs/how-to/upgrading.md#stop-and-start-as-a-whole"
 # The pause between attempts while this master's writes are held back, and while they are not.
 _RETRY_SECONDS: Final = 0.1
 _POLL_SECONDS: Final = 2.0
@@ -77,7 +78,7 @@ class StoreMigrator:
             return await self._format() == STORE_FORMAT
         if masters := await self._masters_not_ready():
             why = f"the store is migrated once these masters run this version: {', '.join(masters)}"
-            await self._postpone(f"{why}. Start or upgrade them, or remove a master that is lost")
+            await self._postpone(f"{why}. Start or upgrade them, or remove a lost one ({_MANUAL})")
             return False
         await import_in_thread("orchestra.migrations.store.runner")
         from orchestra.migrations.store.runner import migrate

@@ -1,5 +1,6 @@
 """Masters and agents of the release before the last are refused, and a cluster that was stopped as a whole starts."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -90,6 +91,9 @@ async def test_masters_refuse_each_other_until_all_are_new(tmp_path: Path) -> No
         await start_master(site, "m2")
         await site.until_done("get", "configmap/before", "-s", FIRST)
         await until(lambda: site.run("member", "list", "-s", FIRST), lambda ran: "TooOld" in ran[1])
+        for name in ("m1", "m2"):
+            status = partial(site.run, "status", "--request-timeout=2s", "-s", f"{MASTERS[name]}:7170")
+            await until(status, lambda ran: "once these masters run this version: m3. Start or" in ran[1])
 
 
 @pytest.mark.parametrize("is_joiner_old", [pytest.param(False, marks=pytest.mark.exhaustive), True])

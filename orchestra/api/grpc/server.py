@@ -92,7 +92,7 @@ class ApiServer:
         self.objects = ObjectsService(objects)
         self._store = objects
         self._info = info
-        self._forwarding = Forwarding(info.name, leader, tls)
+        self._forwarding = Forwarding(info.name, leader, tls, lambda: objects.guarded_store.barrier.reason)
         # A factory for the function that signs a new pod's ServiceAccount token. The hub sends the token to
         # the agent along with the pod, which saves the agent a request. By default, no token is signed.
         self.token_signer: Callable[[Informers], PodTokenSigner] = lambda informers: no_token

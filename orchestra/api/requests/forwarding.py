@@ -37,13 +37,21 @@ class Forwarding:
     """A master's connection to the leader. Deadlines, cancellation and the leader's errors pass through it.
 
     `name` is this master's name, and `leader` returns the current leader. `tls` returns the current TLS
-    settings for an address, or None for plain text.
+    settings for an address, or None for plain text. `hindrance` returns why this master could not start its
+    controllers as the leader, or "".
 
     The methods take the `context` of the incoming gRPC call. If the request did not arrive over gRPC, such as
     one to the REST API, `context` is None, and the leader's errors are raised as ApiErrors.
     """
 
-    def __init__(self, name: str, leader: Callable[[], Leader | None], tls: TlsFor = no_tls) -> None:
+    def __init__(
+        self,
+        name: str,
+        leader: Callable[[], Leader | None],
+        tls: TlsFor = no_tls,
+        hindrance: Callable[[], str] = str,
+    ) -> None:
+        self._hindrance = hindrance
         self._tls = tls
         self._channel_tls: Tls | None = None
         self._name = name
@@ -188,6 +196,10 @@ class Forwarding:
         """Returns the channel to the leader, for one call. Pass it to `_release` afterwards."""
         forwarded_by = dict(context.invocation_metadata() if context else ()).get(FORWARDED_BY)
         leader = self._leader()
+        if leader is not None and leader.name == self._name:
+            if why := self._hindrance():
+                raise _unavailable(f"nothing is written or scheduled yet: {why}")
+            raise _unavailable("this master has just become the leader and is not ready yet")
         if forwarded_by is not None:
             # Never forward twice: two masters that each consider the other the leader would loop.
             raise _unavailable(
@@ -195,8 +207,6 @@ class Forwarding:
             )
         if leader is None or not leader.address or self._closed:
             raise _unavailable("no master leads now: check that a majority of them runs")
-        if leader.name == self._name:
-            raise _unavailable("this master has just become the leader and is not ready yet")
         tls = self._tls(leader.address)
         if self._channel is None or (leader.address, tls) != (self._address, self._channel_tls):
             before = self._channel
