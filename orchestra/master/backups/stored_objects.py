@@ -63,8 +63,11 @@ class StoredObjects:
 
     def _current(self, kind: Kind[ObjectT], kv: KeyValue) -> ObjectT:
         obj = self._decode(kind.message, kv)
-        migrate_object(kind, obj, self._format)
+        migrate_object(kind, obj, self._format, self._has_key)
         return obj
+
+    def _has_key(self, key: str) -> bool:
+        return bool(self._store.range(Range(key.encode())).kvs)
 
     def _decode(self, message: type[ObjectT], kv: KeyValue) -> ObjectT:
         # An encrypted value names its encryption key by a number that starts at 1. It is 0 for plain text.

@@ -6,21 +6,20 @@ rights.
 
 from functools import partial
 
-from orchestra.migrations.store.migration import Migration, OldStore
+from orchestra.migrations.store.migration import HasKey, Migration, OldStore
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds import SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS, WORKLOAD_KINDS
 from orchestra.objects.pods.service_accounts import DEFAULT
 
 
-def exempt(workload: ApiObject, accounts: frozenset[tuple[str, str]] = frozenset()) -> None:
-    """`accounts` has the namespace and the name of each ServiceAccount that is known to exist."""
+def exempt(workload: ApiObject, has_key: HasKey) -> None:
     template = template_of(workload)
     assert template is not None
     spec = template.spec
     account = spec.serviceAccountName or spec.serviceAccount or DEFAULT
     settings = []
-    if account != DEFAULT and (workload.metadata.namespace, account) not in accounts:
+    if account != DEFAULT and not has_key(SERVICE_ACCOUNT.key(workload.metadata.namespace, account)):
         settings.append(f"serviceAccountName={account}")
     if spec.preemptionPolicy == "Never" and not spec.priorityClassName:
         settings.append("preemptionPolicy=Never")
@@ -32,9 +31,9 @@ def exempt(workload: ApiObject, accounts: frozenset[tuple[str, str]] = frozenset
 
 async def exempt_all(store: OldStore) -> None:
     found = (await store.objects.list(SERVICE_ACCOUNT)).items
-    accounts = frozenset((each.metadata.namespace, each.metadata.name) for each in found)
+    accounts = {SERVICE_ACCOUNT.key(each.metadata.namespace, each.metadata.name) for each in found}
     for kind in WORKLOAD_KINDS:
-        await store.convert_all(kind, partial(exempt, accounts=accounts))
+        await store.convert_all(kind, partial(exempt, has_key=accounts.__contains__))
 
 
 MIGRATION = Migration(run=exempt_all, backup_converters=dict.fromkeys(WORKLOAD_KINDS, exempt))

@@ -18,6 +18,8 @@ from orchestra.store.objects.guarded_store import GuardedStore
 
 # The objects of one page are written concurrently, so that they share a sync of the log.
 _PAGE_SIZE: Final = 100
+# Tells whether the store that an object comes from has a key.
+HasKey = Callable[[str], bool]
 
 
 def is_unchanged(kv: KeyValue) -> Compare:
@@ -85,4 +87,4 @@ class Migration(NamedTuple):
     # For a change that involves several keys. It runs only on a whole store.
     run: Callable[[OldStore], Awaitable[None]] | None = None
     # They take the place of `run` for an object that is read from a backup.
-    backup_converters: Mapping[Kind, Callable[[Any], None]] = {}
+    backup_converters: Mapping[Kind, Callable[[Any, HasKey], None]] = {}

@@ -14,7 +14,7 @@ from orchestra.migrations.store import (
     m007_exposure_policy,
     m008_exempt_settings,
 )
-from orchestra.migrations.store.migration import OldStore, is_absent, is_unchanged
+from orchestra.migrations.store.migration import HasKey, OldStore, is_absent, is_unchanged
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.store.mvcc.model import Range
@@ -58,8 +58,10 @@ async def migrate(objects: ObjectStore, choose_ranges: Callable[[], Awaitable[Cl
         log.info("migrated the store", format=number + 1)
 
 
-def migrate_object(kind: Kind, obj: ApiObject, store_format: int) -> None:
+def migrate_object(kind: Kind, obj: ApiObject, store_format: int, has_key: HasKey) -> None:
     """Converts, in place, an object that was read from a store of this format."""
     for migration in MIGRATIONS[store_format:]:
-        if convert := migration.converters.get(kind) or migration.backup_converters.get(kind):
+        if convert := migration.converters.get(kind):
             convert(obj)
+        if convert_saved := migration.backup_converters.get(kind):
+            convert_saved(obj, has_key)

@@ -12,11 +12,12 @@ from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.migrations.store.runner import MIGRATIONS, migrate
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.policy import stored_policy
-from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SECRET, SERVICE, SERVICE_CIDR
+from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SECRET, SERVICE, SERVICE_ACCOUNT, SERVICE_CIDR
 from orchestra.objects.network.ranges import ranges_of
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.ownership.packing import with_expanded_fields
 from orchestra.objects.pods.admission.default_tolerations import DEFAULT_UNREACHABLE, own_tolerations
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb.trust_v1_pb2 import Keyring
 from orchestra.store.mvcc.model import Put, Txn
@@ -179,3 +180,18 @@ async def test_objects_of_an_old_backup_are_read_in_todays_form(old, migrated, k
     assert restored == StoredObjects(migrated.store.machine, Keyring()).of_kind(kind)
     stored = [value for key, value in (await contents(old)).items() if key.startswith(kind.prefix.encode())]
     assert restored != [with_expanded_fields(kind.message.FromString(value)) for value in stored]
+
+
+async def test_only_a_workload_whose_account_an_old_backup_lacks_is_exempt():
+    store = MemoryStore()
+    await put(store, samples.sample(SERVICE_ACCOUNT, "there"))
+    elsewhere = samples.sample(SERVICE_ACCOUNT, "elsewhere")
+    elsewhere.metadata.namespace = "other"
+    await put(store, elsewhere)
+    for account in ("there", "elsewhere", "missing"):
+        made = samples.deployment(account)
+        made.spec.template.spec.serviceAccountName = account
+        await put(store, made)
+    restored = StoredObjects(store.machine, Keyring()).of_kind(DEPLOYMENT)
+    exempt = [each.metadata.name for each in restored if EXEMPT_SETTINGS in each.metadata.annotations]
+    assert exempt == ["elsewhere", "missing"]

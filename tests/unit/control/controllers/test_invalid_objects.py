@@ -250,7 +250,7 @@ async def test_a_workload_whose_account_exists_gets_no_exemption(world: World) -
 async def test_such_settings_are_restored_from_a_backup(world: World) -> None:
     await world.store.txn(Txn(success=[put_format(STORE_FORMAT)]))
     saved = with_refused_settings("Deployment")
-    migrate_object(kinds.DEPLOYMENT, saved, store_format=0)
+    migrate_object(kinds.DEPLOYMENT, saved, store_format=0, has_key=lambda key: False)
     await world.objects.create(saved, write_options=WriteOptions(RESTORER))
     await world.until_all(world.active)
     pod = written("Pod", "spec: {serviceAccountName: missing, preemptionPolicy: Never}")

@@ -24,7 +24,7 @@ async def store_as_0_3_0(world, name, **spec):
     made = service_with(name, **spec)
     made.metadata.uid = name
     set_defaults(made)
-    migrate_object(SERVICE, made, store_format=0)
+    migrate_object(SERVICE, made, store_format=0, has_key=lambda key: False)
     await world.store.txn(Txn(success=[Put(SERVICE.key("default", name).encode(), made.SerializeToString())]))
     return (await world.until(SERVICE, "default", name, is_complete)).spec.clusterIP
 

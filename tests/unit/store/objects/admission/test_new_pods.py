@@ -126,7 +126,7 @@ async def test_a_pod_of_an_earlier_release_stays_as_it_is(objects: ObjectStore) 
         old.spec.ClearField(field)
     del old.spec.tolerations[1:], old.spec.containers[0].volumeMounts[:]
     old.metadata.ClearField("annotations")
-    migrate_object(POD, old, store_format=0)
+    migrate_object(POD, old, store_format=0, has_key=lambda key: False)
     await objects.store.txn(Txn(success=[Put(POD.key("default", "a").encode(), encode_for_storage(old))]))
     labelled = await objects.patch(POD, "default", "a", "merge", b'{"metadata": {"labels": {"x": "y"}}}')
     assert labelled.spec == old.spec
