@@ -15,7 +15,8 @@ from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges
 from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
-from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Range
+from orchestra.store.kv.election import LEADER_KEY, is_of_last_release
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import GuardedStore
@@ -27,6 +28,15 @@ _MANUAL: Final = "see docs/how-to/upgrading.md#stop-and-start-as-a-whole"
 # The pause between attempts while this master's writes are held back, and while they are not.
 _RETRY_SECONDS: Final = 0.1
 _POLL_SECONDS: Final = 2.0
+# The format of what 0.7.0 writes, although it leaves the store's number as it is.
+LAST_RELEASE_FORMAT: Final = 7
+
+
+def is_rollback(leader: KeyValue | None, stored_format: KeyValue) -> bool:
+    """Whether a version of LEADER_KEY shows that 0.7.0 has led since the format was stored."""
+    if leader is None or not leader.value:
+        return False
+    return leader.mod_revision > stored_format.mod_revision and is_of_last_release(leader.value)
 
 
 class StoreMigrator:
@@ -52,6 +62,39 @@ class StoreMigrator:
         self._why_postponed = ""
 
     async def run(self) -> None:
+        """Migrates the store, and again after each rollback. Raises: OrchestraError."""
+        while True:
+            await self.migrate()
+            try:
+                await self._lower_format_after_rollback()
+            except (ApiError, StoreUnavailable, StopAsyncIteration) as error:
+                log.debug("cannot check the store for a rollback", why=error)
+                await asyncio.sleep(_POLL_SECONDS)
+
+    async def _lower_format_after_rollback(self) -> None:
+        """Returns once the format may have been lowered, by this master or by another."""
+        stored = await self._store.get(FORMAT_KEY, serializable=True)
+        if stored is None or checked_format([stored], SUBJECT) < STORE_FORMAT:
+            return
+        await self._wait_for_rollback(stored)
+        is_unchanged = Compare(FORMAT_KEY, CompareTarget.MOD, CompareResult.EQUAL, stored.mod_revision)
+        if (await self._store.commit([is_unchanged], [put_format(LAST_RELEASE_FORMAT)])).succeeded:
+            log.info("the last release has led since the store's migration, which is therefore repeated")
+
+    async def _wait_for_rollback(self, stored_format: KeyValue) -> None:
+        """Reads the history of LEADER_KEY too, because the key is replaced or deleted when a term ends."""
+        start = stored_format.mod_revision + 1
+        while True:
+            try:
+                with self._objects.store.watch(LEADER_KEY, start_revision=start, prev_kv=True) as watch:
+                    while True:
+                        for event in (await anext(watch)).events:
+                            if any(is_rollback(each, stored_format) for each in (event.kv, event.prev_kv)):
+                                return
+            except Compacted as error:
+                start = max(start + 1, error.compact_revision)
+
+    async def migrate(self) -> None:
         """Returns once the store has this version's format. Raises: OrchestraError."""
         while True:
             try:

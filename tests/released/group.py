@@ -1,5 +1,6 @@
 """The masters and the agent of released data: where they are, and how each is started."""
 
+import asyncio
 from asyncio import StreamReader
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -9,6 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from tests.integration.sign_in.identity_provider import IdentityProvider, identity_provider
+from tests.needs import require
 from tests.released.site import ROOT, Site
 from tests.released.stored import objects
 from tests.serving_certificates import Made
@@ -88,6 +90,21 @@ async def webhook(site: Site) -> AsyncIterator[StreamReader]:
     finally:
         server.kill()
         await server.communicate()
+
+
+@asynccontextmanager
+async def etcd_of(site: Site) -> AsyncIterator[str]:
+    """Runs a real etcd, and yields the masters' flag for it."""
+    require("etcd")
+    with site.log("etcd").open("ab") as log:
+        server = await asyncio.create_subprocess_exec(*site.within, "etcd", cwd=site.directory, stderr=log)
+    try:
+        await site.until_listening("127.0.0.1", 2379)
+        yield "--store=etcd://127.0.0.1:2379"
+    finally:
+        await site.stop_all()
+        server.kill()
+        await server.wait()
 
 
 async def pods(site: Site) -> dict[str, list[tuple[str, int]]]:

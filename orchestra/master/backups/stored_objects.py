@@ -9,6 +9,7 @@ from typing import TypeAlias
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
+from orchestra.master.store_format import LAST_RELEASE_FORMAT, is_rollback
 from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.kinds import KINDS, REGISTRY, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
@@ -17,10 +18,11 @@ from orchestra.pb import custom
 from orchestra.pb.api_v1_custom_pb2 import ServedKind
 from orchestra.pb.trust_v1_pb2 import Keyring
 from orchestra.security.access.encryption.encrypted_store import decrypt_value, key_number
+from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue, Range
-from orchestra.store.mvcc.store_format import format_of
+from orchestra.store.mvcc.store_format import FORMAT_KEY, format_of
 
 # An object of a built-in kind, or a custom resource.
 SavedObject: TypeAlias = ApiObject | ParsedObject
@@ -33,11 +35,14 @@ class StoredObjects:
         self._store = store
         self._keyring = keyring
         self._format = format_of(store, "the backup")
+        stored_format = self._find(FORMAT_KEY)
+        if stored_format is not None and is_rollback(self._find(LEADER_KEY), stored_format):
+            self._format = min(self._format, LAST_RELEASE_FORMAT)
 
     def get(self, kind: Kind[ObjectT], namespace: str, name: str) -> ObjectT | None:
         """Returns an object of a built-in kind, or None if the backup lacks it."""
-        found = self._store.range(Range(kind.key(namespace, name).encode())).kvs
-        return self._current(kind, found[0]) if found else None
+        found = self._find(kind.key(namespace, name).encode())
+        return None if found is None else self._current(kind, found)
 
     def of_kind(self, kind: Kind[ObjectT], namespace: str = "") -> list[ObjectT]:
         """Returns the objects of a built-in kind, in one namespace or in all."""
@@ -67,7 +72,10 @@ class StoredObjects:
         return obj
 
     def _has_key(self, key: str) -> bool:
-        return bool(self._store.range(Range(key.encode())).kvs)
+        return self._find(key.encode()) is not None
+
+    def _find(self, key: bytes) -> KeyValue | None:
+        return next(iter(self._store.range(Range(key)).kvs), None)
 
     def _decode(self, message: type[ObjectT], kv: KeyValue) -> ObjectT:
         # An encrypted value names its encryption key by a number that starts at 1. It is 0 for plain text.

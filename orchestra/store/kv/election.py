@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget
+from orchestra.store.mvcc.store_format import STORE_FORMAT
 
-# Holds the leader's name and address as JSON. It is outside /registry/, where the API's objects are.
+# Holds the leader's name, address and format as JSON. It is outside /registry/, which has the API's objects.
 LEADER_KEY = b"/orchestra/leader"
 # The guards of a master that is not the leader. They require the key's version to be below 0, which is never
 # true, so every write with them fails.
@@ -25,6 +26,17 @@ class Leader:
 
     name: str
     address: str
+
+
+def encode_leader(leader: Leader, term: int) -> bytes:
+    """Returns a value for LEADER_KEY. `term` is informational, and grows from one leader to the next."""
+    fields = {"name": leader.name, "address": leader.address, "term": term, "format": STORE_FORMAT}
+    return json.dumps(fields, sort_keys=True).encode()
+
+
+def is_of_last_release(value: bytes) -> bool:
+    """Whether a master of 0.7.0 has written this value of LEADER_KEY. It names no format."""
+    return b'"format":' not in value
 
 
 def decode_leader(value: bytes) -> Leader | None:

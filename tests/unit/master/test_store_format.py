@@ -5,12 +5,17 @@ import contextlib
 
 import pytest
 
+from orchestra.aio.supervisor import Supervisor
 from orchestra.base.errors import NewerFormat, OrchestraError, Unavailable
+from orchestra.master.backups.stored_objects import StoredObjects
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.objects.exposure.policy import NEW_POLICY
-from orchestra.objects.kinds import SECRET
+from orchestra.objects.kinds import DEPLOYMENT, SECRET
+from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
+from orchestra.pb.trust_v1_pb2 import Keyring
+from orchestra.store.kv.election import LEADER_KEY, Leader, encode_leader
 from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
-from orchestra.store.mvcc.model import AlarmMember, AlarmType, Put, Txn
+from orchestra.store.mvcc.model import AlarmMember, AlarmType, DeleteRange, Put, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, format_of, put_format
 from orchestra.store.objects.guarded_store import WriteBarrier
 from tests.memory_store import MemoryStore
@@ -29,7 +34,7 @@ async def master(store, others):
 
     objects = objects_of(store)
     objects.guarded_store.barrier = WriteBarrier("starting")
-    task = asyncio.create_task(StoreMigrator(objects, masters_not_ready, choose_ranges).run())
+    task = asyncio.create_task(StoreMigrator(objects, masters_not_ready, choose_ranges).migrate())
     await asyncio.sleep(60)
     yield objects
     others.clear()
@@ -102,6 +107,59 @@ async def test_a_store_of_the_last_release_is_served_but_not_migrated_beside_it(
     async with master(store, ["m3"]) as objects:
         assert await contents(store) == before
         await objects.create(samples.pod("new"))
+
+
+OLD_LEADER = Put(LEADER_KEY, b'{"address": "10.0.0.1:7070", "name": "format", "term": 2}')
+NEW_LEADER = Put(LEADER_KEY, encode_leader(Leader("m1", "10.0.0.1:7070"), 3))
+
+
+async def store_with_new_workload(leader):
+    """Returns a migrated store, in which a workload has named a missing account under `leader`."""
+    store = await store_of_last_release()
+    for each in (OLD_LEADER, put_format(STORE_FORMAT), leader):
+        await store.txn(Txn(success=[each]))
+    made = samples.deployment("web")
+    made.spec.template.spec.serviceAccountName = "missing"
+    await put(store, made)
+    return store
+
+
+def is_exempt_in(store):
+    saved = StoredObjects(store.machine, Keyring()).get(DEPLOYMENT, "default", "web")
+    return EXEMPT_SETTINGS in saved.metadata.annotations
+
+
+@pytest.mark.parametrize("leader", [OLD_LEADER, NEW_LEADER])
+@pytest.mark.parametrize("is_compacted", [False, True])
+# On etcd, the key is deleted at the end of a term.
+@pytest.mark.parametrize("end_of_term", [NEW_LEADER, DeleteRange(LEADER_KEY)])
+async def test_workloads_are_exempted_again_only_after_a_rollback(leader, is_compacted, end_of_term):
+    store = await store_with_new_workload(leader)
+    if is_compacted:
+        await store.compact(store.revision)
+    for each in (end_of_term, NEW_LEADER):
+        await store.txn(Txn(success=[each]))
+    others = ["m3"]
+
+    async def masters_not_ready():
+        return others
+
+    async with Supervisor("masters") as masters:
+        for name in ("m1", "m2"):
+            masters.start(name, StoreMigrator(objects_of(store), masters_not_ready, choose_ranges).run)
+        await asyncio.sleep(60)
+        assert (format_of(store.machine, "") < STORE_FORMAT) == (leader is OLD_LEADER)
+        others.clear()
+        await asyncio.sleep(60)
+        revision = store.revision
+        await asyncio.sleep(60)
+    assert (format_of(store.machine, ""), store.revision) == (STORE_FORMAT, revision)
+    assert is_exempt_in(store) == (leader is OLD_LEADER)
+
+
+@pytest.mark.parametrize("leader", [OLD_LEADER, NEW_LEADER])
+async def test_a_backup_that_was_made_after_a_rollback_is_converted(leader):
+    assert is_exempt_in(await store_with_new_workload(leader)) == (leader is OLD_LEADER)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ LEADER_KEY must still have the same create revision. So etcd refuses the writes 
 """
 
 import asyncio
-import json
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Final, Self
@@ -17,7 +16,7 @@ from orchestra.base.clock import Clock, SystemClock
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.store.kv.contract import CommandRefused, Compacted, StoreUnavailable
-from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader
+from orchestra.store.kv.election import LEADER_KEY, Leader, decode_leader, encode_leader
 from orchestra.store.kv.etcd.store import EtcdStore
 from orchestra.store.mvcc.errors import LeaseNotFound
 from orchestra.store.mvcc.model import (
@@ -190,10 +189,8 @@ class EtcdElection:
             requested_ns = self._clock.monotonic_ns()
             self._lease = await self._store.lease_grant(self._ttl_seconds)
             self._renewed_ns = requested_ns
-        # The field "term" is only informational. Any number that grows from one leader to the next will do.
-        value = {"name": self._me.name, "address": self._me.address, "term": revision}
         absent = Compare(LEADER_KEY, CompareTarget.CREATE, CompareResult.EQUAL, 0)
-        put = Put(LEADER_KEY, json.dumps(value).encode(), self._lease)
+        put = Put(LEADER_KEY, encode_leader(self._me, term=revision), self._lease)
         # If this succeeds but the response is lost, `_campaign` later recognizes the key by its lease.
         result = await self._store.txn(Txn(compare=(absent,), success=(put,), failure=(Range(LEADER_KEY),)))
         if result.succeeded:

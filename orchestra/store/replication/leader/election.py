@@ -10,7 +10,6 @@ the key changes. It lies within one Raft term.
 """
 
 import asyncio
-import json
 import random
 from collections.abc import Callable, Sequence
 from typing import Protocol
@@ -18,7 +17,7 @@ from typing import Protocol
 from orchestra.aio.backoff import Backoff
 from orchestra.base.log import get_logger
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.kv.election import LEADER_KEY, Leader, LeaderTerm, decode_leader
+from orchestra.store.kv.election import LEADER_KEY, Leader, LeaderTerm, decode_leader, encode_leader
 from orchestra.store.mvcc.commands import encode
 from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
 from orchestra.store.mvcc.model import (
@@ -201,8 +200,7 @@ class MemberElection:
         unchanged = Compare(
             LEADER_KEY, CompareTarget.MOD, CompareResult.EQUAL, before[0].mod_revision if before else 0
         )
-        value = {"name": member.name, "address": member.api_address, "term": raft_term}
-        put = Put(LEADER_KEY, json.dumps(value, sort_keys=True).encode())
+        put = Put(LEADER_KEY, encode_leader(Leader(member.name, member.api_address), raft_term))
         result = await member.propose_once(encode(Txn(compare=(unchanged,), success=(put,))))
         assert isinstance(result, TxnResult)
         if result.succeeded and member.leading_term == raft_term:
