@@ -4,6 +4,7 @@ The store is the masters' own Raft group or an external etcd. With a Raft group,
 leads that group.
 """
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.supervisor import Supervisor
@@ -67,6 +68,10 @@ class StoreBackend(Protocol):
 
     async def masters_not_ready(self) -> list[str]:
         """Returns the masters that are down, or read only older formats of the store. Raises: ApiError."""
+        ...
+
+    def refusals(self) -> Collection[str]:
+        """Returns why some masters that run on the same etcd are too old."""
         ...
 
     def image_replica_count(self) -> int:

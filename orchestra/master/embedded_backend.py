@@ -185,6 +185,10 @@ class EmbeddedBackend:
         }
         return [info.name or hex_id(info.id) for info in others if info.id not in ready]
 
+    def refusals(self) -> tuple[str, ...]:
+        """Returns none, because `members` reports a member that is too old."""
+        return ()
+
     def image_replica_count(self) -> int:
         """Returns how many masters store the built-in registry's images: all members, even those down."""
         return len(self.names())

@@ -7,6 +7,7 @@ its API address in another key.
 """
 
 import asyncio
+from collections.abc import Collection
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 log = get_logger("master")
 
 UNREACHABLE_HINT = "; check that etcd runs, and that these are its client addresses"
+_RELEASE_CHECK_SECONDS = 2.0
 
 
 class EtcdBackend:
@@ -62,6 +64,8 @@ class EtcdBackend:
         self._election = election
         self._stack = stack
         self._presence = presence
+        # By API address of a running master: why it is too old.
+        self._refusals: dict[str, str] = {}
 
     @property
     def store(self) -> Store:
@@ -100,10 +104,40 @@ class EtcdBackend:
         down = set(keys.trust.masters) - {keys.name, *(name for name, _ in running)}
         return sorted(down | {name for name, readable in running if readable < STORE_FORMAT})
 
+    def refusals(self) -> Collection[str]:
+        return self._refusals.values()
+
+    async def _refuse_old_masters(self, own_address: str) -> None:
+        """Finds the masters that are too old, and keeps them from leading. Nothing can keep them off etcd."""
+        presence = self._presence
+        # By the lease of a master that has answered: why it is refused, or "".
+        answers: dict[int, str] = {}
+        while True:
+            await asyncio.sleep(_RELEASE_CHECK_SECONDS)
+            # A master that listens on all interfaces may announce no address.
+            others = presence.masters.keys() - {own_address, ""}
+            running = {address: presence.leases[address] for address in others}
+            for address, lease in running.items():
+                if lease not in answers:
+                    why = await release_refusal((address,), self.gate.keys.dial_tls)
+                    if why is not None:
+                        answers[lease] = why
+                    if why:
+                        log.warning(why)
+            self._refusals = {
+                address: why for address, lease in running.items() if (why := answers.get(lease))
+            }
+            try:
+                for address in self._refusals:
+                    await self._election.depose(address)
+            except StoreUnavailable as error:
+                log.debug("cannot end the term of a master that is too old", why=error)
+
     async def start(self, supervisor: Supervisor, api_address: str, objects: ObjectStore) -> None:
         """Announces this master's API address in etcd, and makes it a candidate in the election."""
         supervisor.start("presence", lambda: self._presence.keep(api_address))
         supervisor.start("masters", self._presence.follow)
+        supervisor.start("releases", lambda: self._refuse_old_masters(api_address))
         await self._stack.enter_async_context(self._election)
         supervisor.adopt(self._store.supervisor)
         supervisor.adopt(self._election.supervisor)

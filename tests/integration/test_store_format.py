@@ -11,6 +11,7 @@ from orchestra.master.embedded_backend import open_embedded
 from orchestra.master.etcd_backend import open_etcd
 from orchestra.master.membership import join
 from orchestra.migrations.store.runner import migrate
+from orchestra.store.kv.etcd import EtcdElection, EtcdStore
 from orchestra.store.kv.etcd.presence import PREFIX, MasterPresence
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
@@ -39,6 +40,16 @@ async def test_etcd_is_migrated_once_all_masters_are_new_and_refused_when_newer(
         await backend.close()
     with pytest.raises(NewerFormat, match="the store in etcd"):
         await open_etcd(settings)
+
+
+async def test_only_the_master_at_an_address_is_deposed(etcd):
+    async with await EtcdStore.open([etcd.address]) as store, EtcdElection(store, "m2", "10.0.0.2:7070") as old:
+        term = await old.won()
+        new = EtcdElection(store, "m1", "10.0.0.1:7070")
+        await new.depose("10.0.0.3:7070")
+        assert (await store.txn(Txn(term.guards))).succeeded
+        await new.depose("10.0.0.2:7070")
+        assert not (await store.txn(Txn(term.guards))).succeeded
 
 
 async def test_a_master_that_reads_only_older_formats_does_not_join(tmp_path, monkeypatch):

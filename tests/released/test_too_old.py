@@ -6,8 +6,17 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.versions import UPGRADE_ADVICE
+from orchestra.store.kv.election import LEADER_KEY
 from tests.needs import needs_root
-from tests.released.group import MASTERS, SERVER, reset_agent, start_agent, start_master, until_masters_listen
+from tests.released.group import (
+    MASTERS,
+    SERVER,
+    etcd_of,
+    reset_agent,
+    start_agent,
+    start_master,
+    until_masters_listen,
+)
 from tests.released.site import ROOT, Site
 from tests.released.versions import LAST_RELEASE, VERSIONS, old_code
 from tests.waiting import until
@@ -112,3 +121,24 @@ async def test_a_master_of_the_last_release_joins(tmp_path: Path) -> None:
         await start_alone(site, "m1")
         await start_alone(site, "m2", "--join", await join_string(site, ROOT), code=old_code(LAST_RELEASE))
         await until(site.log("m2").read_text, lambda text: "promoted to a voting member" in text)
+
+
+@pytest.mark.exhaustive
+async def test_an_old_master_that_starts_later_on_etcd_is_named_and_deposed(tmp_path: Path) -> None:
+    async with Site(tmp_path) as site, etcd_of(site) as etcd:
+        for name, code in (("m1", ROOT), ("m2", old_code(TOO_OLD))):
+            listen = f"--listen={MASTERS[name]}:7170"
+            await site.start(name, "master", f"--name={name}", listen, etcd, "--insecure", code=code)
+            await until_masters_listen(site, name)
+
+        async def is_named() -> bool:
+            _, out, _ = await site.run("status", "-s", FIRST)
+            return f"master at {MASTERS['m2']}:7170 runs an earlier release" in out and UPGRADE_ADVICE in out
+
+        await until(is_named)
+        while "elected leader" not in site.log("m2").read_text():
+            await site.output_of("etcdctl", "del", LEADER_KEY.decode())
+        # Only a new leader names it.
+        await until(is_named)
+        await site.stop("m2")
+        await until(lambda: site.run("status", "-s", FIRST), lambda ran: "earlier release" not in ran[1])

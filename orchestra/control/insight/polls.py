@@ -15,7 +15,7 @@ from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.objects.exposure.policy import stored_policy
 from orchestra.objects.findings.cluster import actor_findings
 from orchestra.objects.findings.finding import Finding
-from orchestra.objects.findings.masters import master_findings, sign_in_outage
+from orchestra.objects.findings.masters import master_findings, old_master, sign_in_outage
 from orchestra.objects.kinds import DAEMON_SET, DEPLOYMENT, JOB, SERVICE_CIDR, STATEFUL_SET
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import api_v1_pb2 as api
@@ -132,7 +132,10 @@ class PolledState:
         # There are no members with an external etcd.
         members = self._masters.members()
         # `views` is for comparing the Raft membership that each master reports. The overview skips that.
-        self.master_findings = list(master_findings(members, views={}))
+        self.master_findings = [
+            *master_findings(members, views={}),
+            *map(old_master, self._masters.refusals()),
+        ]
         self.masters = [
             pb.Master(
                 name=each.name or each.id,

@@ -1,6 +1,6 @@
 """The inputs of the Insight service that come from other parts of the leader."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -24,6 +24,8 @@ class MastersInfo:
     # Returns the members of the masters' Raft group. By default it returns an empty tuple, because masters
     # that use an external etcd form no such group.
     members: Callable[[], Sequence[api.ClusterMember]] = tuple
+    # Returns why some masters on an external etcd are too old.
+    refusals: Callable[[], Collection[str]] = tuple
     # None if the masters cannot take backups.
     backups: Callable[[], Awaitable[Report]] | None = None
     actor_trees: Callable[[], Awaitable[Sequence[api.ActorsResponse]]] | None = None

@@ -169,6 +169,7 @@ class MasterServices:
         masters = MastersInfo(
             own_name=self._settings.name,
             members=lambda: () if members is None else members.list_members().members,
+            refusals=self._backend.refusals,
             actor_trees=server.cluster.actor_trees.of_masters,
             faults=server.faults.findings,
             sign_in_problem=self._sign_in_problem,

@@ -62,6 +62,12 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
         yield Finding(problem, "add a master, or remove one", is_fatal=False, is_quiet=True)
 
 
+def old_master(refusal: str) -> Finding:
+    """Reports a master on an external etcd that is too old to run beside the others."""
+    remedy = "stop it now: it writes to etcd, and its clients bypass this release's checks"
+    return Finding(refusal, remedy, is_fatal=False, is_outage=True)
+
+
 def sign_in_outage(problem: str, route_count: int) -> Finding:
     """Reports that the leader cannot use the provider on which some routes depend."""
     routes = "1 route" if route_count == 1 else f"{route_count} routes"

@@ -23,6 +23,7 @@ from orchestra.store.mvcc.model import (
     Compare,
     CompareResult,
     CompareTarget,
+    DeleteRange,
     KeyValue,
     Put,
     Range,
@@ -147,6 +148,13 @@ class EtcdElection:
     async def changed(self) -> None:
         """Waits until `leader` changes."""
         await self._changed.wait()
+
+    async def depose(self, address: str) -> None:
+        """Ends the term of the master at this address, if it leads. Raises: StoreUnavailable."""
+        key, _ = await self._find_key()
+        leader = None if key is None else decode_leader(key.value)
+        if key is not None and leader is not None and leader.address == address:
+            await self._store.txn(Txn(EtcdTerm(key.create_revision).guards, [DeleteRange(LEADER_KEY)]))
 
     def _set_leader(self, leader: Leader | None) -> None:
         if leader != self._leader:

@@ -29,6 +29,8 @@ class MasterPresence:
         self._name = name
         # The names of the running masters by their API addresses, while `follow` runs.
         self.masters: dict[str, str] = {}
+        # By API address: the lease of the master that was last seen there. A restart changes it.
+        self.leases: dict[str, int] = {}
         # The id of the etcd lease of this master's key, or 0 if a new lease is needed.
         self._lease = 0
         self._has_left = False
@@ -87,6 +89,7 @@ class MasterPresence:
                 addresses=f"{other_address},{_address(kv)}",
             )
         self.masters[_address(kv)] = name
+        self.leases[_address(kv)] = kv.lease
 
     async def leave(self) -> None:
         """Removes this master's key by revoking its lease. It waits at most RESIGN_SECONDS for etcd."""
