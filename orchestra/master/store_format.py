@@ -15,9 +15,15 @@ from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE, SERVICE_CIDR
 from orchestra.objects.network.ranges import KUBERNETES, ClusterRanges
 from orchestra.store.kv.contract import Compacted, Store, StoreUnavailable
-from orchestra.store.kv.election import LEADER_KEY, is_of_last_release
+from orchestra.store.kv.election import LEADER_KEY, is_rollback
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Range
-from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format, put_format
+from orchestra.store.mvcc.store_format import (
+    FORMAT_KEY,
+    LAST_RELEASE_FORMAT,
+    STORE_FORMAT,
+    checked_format,
+    put_format,
+)
 from orchestra.store.objects import ObjectStore
 from orchestra.store.objects.guarded_store import GuardedStore
 
@@ -28,15 +34,6 @@ _MANUAL: Final = "see docs/how-to/upgrading.md#stop-and-start-as-a-whole"
 # The pause between attempts while this master's writes are held back, and while they are not.
 _RETRY_SECONDS: Final = 0.1
 _POLL_SECONDS: Final = 2.0
-# The format of what 0.7.0 writes, although it leaves the store's number as it is.
-LAST_RELEASE_FORMAT: Final = 7
-
-
-def is_rollback(leader: KeyValue | None, stored_format: KeyValue) -> bool:
-    """Whether a version of LEADER_KEY shows that 0.7.0 has led since the format was stored."""
-    if leader is None or not leader.value:
-        return False
-    return leader.mod_revision > stored_format.mod_revision and is_of_last_release(leader.value)
 
 
 class StoreMigrator:

@@ -43,7 +43,10 @@ async def test_etcd_is_migrated_once_all_masters_are_new_and_refused_when_newer(
 
 
 async def test_only_the_master_at_an_address_is_deposed(etcd):
-    async with await EtcdStore.open([etcd.address]) as store, EtcdElection(store, "m2", "10.0.0.2:7070") as old:
+    async with (
+        await EtcdStore.open([etcd.address]) as store,
+        EtcdElection(store, "m2", "10.0.0.2:7070") as old,
+    ):
         term = await old.won()
         new = EtcdElection(store, "m1", "10.0.0.1:7070")
         await new.depose("10.0.0.3:7070")

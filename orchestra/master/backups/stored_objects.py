@@ -9,7 +9,6 @@ from typing import TypeAlias
 from google.protobuf.message import DecodeError
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.store_format import LAST_RELEASE_FORMAT, is_rollback
 from orchestra.migrations.store.runner import migrate_object
 from orchestra.objects.kinds import KINDS, REGISTRY, ApiObject, Kind, ObjectT
 from orchestra.objects.kinds.served import CustomKind, ParsedObject
@@ -18,11 +17,11 @@ from orchestra.pb import custom
 from orchestra.pb.api_v1_custom_pb2 import ServedKind
 from orchestra.pb.trust_v1_pb2 import Keyring
 from orchestra.security.access.encryption.encrypted_store import decrypt_value, key_number
-from orchestra.store.kv.election import LEADER_KEY
+from orchestra.store.kv.election import LEADER_KEY, is_rollback
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import KeyValue, Range
-from orchestra.store.mvcc.store_format import FORMAT_KEY, format_of
+from orchestra.store.mvcc.store_format import FORMAT_KEY, LAST_RELEASE_FORMAT, format_of
 
 # An object of a built-in kind, or a custom resource.
 SavedObject: TypeAlias = ApiObject | ParsedObject

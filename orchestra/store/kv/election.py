@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget
+from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue
 from orchestra.store.mvcc.store_format import STORE_FORMAT
 
 # Holds the leader's name, address and format as JSON. It is outside /registry/, which has the API's objects.
@@ -34,9 +34,11 @@ def encode_leader(leader: Leader, term: int) -> bytes:
     return json.dumps(fields, sort_keys=True).encode()
 
 
-def is_of_last_release(value: bytes) -> bool:
-    """Whether a master of 0.7.0 has written this value of LEADER_KEY. It names no format."""
-    return b'"format":' not in value
+def is_rollback(leader: KeyValue | None, stored_format: KeyValue) -> bool:
+    """Whether a version of LEADER_KEY is newer than the store's format, and of 0.7.0, which names none."""
+    if leader is None or not leader.value:
+        return False
+    return leader.mod_revision > stored_format.mod_revision and b'"format":' not in leader.value
 
 
 def decode_leader(value: bytes) -> Leader | None:

@@ -14,6 +14,8 @@ from orchestra.store.mvcc.model import KeyValue, Put, Range
 FORMAT_KEY: Final = b"/orchestra/format"
 # The format that this version writes, and the newest that it reads.
 STORE_FORMAT: Final = 8
+# The format of what 0.7.0 writes, although it leaves the store's number as it is.
+LAST_RELEASE_FORMAT: Final = 7
 
 
 def checked_format(records: Iterable[KeyValue | Put], subject: str) -> int:
