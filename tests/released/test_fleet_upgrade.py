@@ -11,7 +11,7 @@ import pytest
 from orchestra import __version__
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.source import running_source
-from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
+from orchestra.store.mvcc.store_format import LAST_RELEASE_FORMAT, STORE_FORMAT, format_of
 from orchestra.store.replication.backups.backup import store_in_backup
 from scripts.harness.load import Load
 from tests.integration.fleet.laptop import INVENTORY, PODS, ROLLED_OUT, Laptop, assert_bare
@@ -122,7 +122,8 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
                 assert await laptop.type(PODS) == pods
                 await laptop.type(f"orchestra fleet upgrade --to {wheel.name} --settle 0s")
                 assert await laptop.releases() == dict.fromkeys(machines.names, LAST_RELEASE)
-                assert await stored_format() == STORE_FORMAT
+                # A master that sees the last release lead lowers the number, but it may be rolled back first.
+                assert await stored_format() in (LAST_RELEASE_FORMAT, STORE_FORMAT)
             finally:
                 (laptop.home / "end").touch()
                 writes = Counter((await writing).split())
@@ -131,6 +132,7 @@ async def test_pods_requests_and_writes_go_on(tmp_path):
             await type_with_release(f"orchestra rollout restart deployment/web && {ROLLED_OUT}")
             pods = await until(lambda: laptop.type(PODS), lambda now: now.count("\n") == pods.count("\n"))
             await laptop.type("orchestra fleet upgrade --settle 0s")
+            await until(stored_format, lambda found: found == STORE_FORMAT)
             assert await laptop.type(PODS) == pods
 
         assert said.count(f"runs {__version__}") == len(machines.names)
