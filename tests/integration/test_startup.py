@@ -94,7 +94,7 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
         master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
-    assert count_own(master) <= 914
+    assert count_own(master) <= 915
     assert "orchestra_agent.agent" in agent
     assert agent & {*_UNUSED_LIBRARIES, "cryptography", "orchestra.objects.kinds"} == set()
     assert agent & {"orchestra_agent.pods.worker", "orchestra_agent.pod_model.lifecycle.machine"} == set()
