@@ -41,13 +41,19 @@ _BUSY_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.5
 # The command line of every release says this only about a request that it has not sent.
 _NOT_SENT: Final = "cannot reach the master"
-# A new leader says this until its controllers have started. On a slow host, that outlasts a command.
-_NOT_READY: Final = "has just become the leader"
+# A new leader says one of these until it has migrated the store and started its controllers. On a slow host,
+# that outlasts a command.
+_NOT_READY: Final = ("has just become the leader", "nothing is written or scheduled yet")
 # Parts of the errors with which a quota, a policy or a webhook refuses an object.
 _REFUSALS: Final = ("(Forbidden)", "denied the request", "denied request")
 _BACKUP_STATUS_SECONDS: Final = 20
 
 BackupState = Literal["on", "paused", "off", "unknown"]
+
+
+def is_busy(message: str) -> bool:
+    """Whether a command's error says that nothing was done, and that the master may answer soon."""
+    return any(each in message for each in (_NOT_SENT, *_NOT_READY))
 
 
 class UnlistedMachine(NamedTuple):
@@ -123,8 +129,7 @@ class SshClusterClient:
             try:
                 return (await master.run_orchestra(*arguments, stdin=stdin)).out
             except CommandFailed as error:
-                is_busy = _NOT_SENT in str(error) or _NOT_READY in str(error)
-                if not is_busy or now() > deadline or not await master.pid(MASTER):
+                if not is_busy(str(error)) or now() > deadline or not await master.pid(MASTER):
                     raise
             await asyncio.sleep(_RETRY_SECONDS)
 

@@ -8,6 +8,7 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.insight import INSIGHT
 from orchestra.base.errors import Unavailable
+from orchestra.hosts.fleet.cluster_client import is_busy
 from orchestra.pb.insight_v1_pb2 import Ref
 from orchestra.store.kv.election import Leader
 
@@ -21,5 +22,6 @@ FROM_FOLLOWER = SimpleNamespace(invocation_metadata=lambda: [(FORWARDED_BY, "m2"
 )
 async def test_a_leader_says_why_it_is_not_ready(context, hindrance, message):
     forwarding = Forwarding("m1", lambda: Leader("m1", "127.0.0.1:7170"), hindrance=lambda: hindrance)
-    with pytest.raises(Unavailable, match=message):
+    with pytest.raises(Unavailable, match=message) as refusal:
         await forwarding.unary(INSIGHT, "Why", Ref(), context)
+    assert is_busy(str(refusal.value)), "`fleet upgrade` would roll back instead of waiting"
