@@ -61,13 +61,24 @@ class _ReverseIndex:
         self._owners: dict[bytes, list[Owner]] = {}
         # Each Service's keys in `_owners`, used to remove its entries when it changes.
         self._addresses_by_service: dict[ServiceKey, tuple[bytes, ...]] = {}
+        self._outdated: set[ServiceKey] = set()
 
     def owners(self, address: bytes) -> list[Owner]:
         if not self._is_built:
             self._is_built = True
             for key in self._catalog.service_keys():
                 self._add(key)
+        while self._outdated:
+            self.service_changed(self._outdated.pop())
         return self._owners.get(address, [])
+
+    def mark_outdated(self, key: ServiceKey) -> None:
+        """Leaves a changed Service to the next lookup. A deleted one goes now, so that no keys pile up."""
+        if self._catalog.service(key) is None:
+            self._outdated.discard(key)
+            self.service_changed(key)
+        elif self._is_built:
+            self._outdated.add(key)
 
     def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
         """Returns the addresses whose `owners` may differ now."""
@@ -99,7 +110,7 @@ class HostIndex:
         # The results of `hosts_of`, by Service and then by host name.
         self._hosts: dict[ServiceKey, dict[bytes, ServiceHost]] = {}
         self.by_target = _ReverseIndex(catalog, self.targets_of)
-        # This one covers the endpoints of all Services, so it is much larger.
+        # This one covers the endpoints of all Services, so it is much larger, and changes with every rollout.
         self.by_endpoint = _ReverseIndex(catalog, partial(self._read_slices, with_unready=False))
 
     def hosts_of(self, key: ServiceKey) -> dict[bytes, ServiceHost]:
@@ -129,9 +140,10 @@ class HostIndex:
         return {b"": ServiceHost(addresses, ports)} if addresses else {}
 
     def service_changed(self, key: ServiceKey) -> tuple[bytes, ...]:
-        """Updates the indexes for a changed Service. Returns the addresses whose owners may differ now."""
+        """Updates the indexes for a changed Service. Returns the addresses that differ in `by_target`."""
         self._hosts.pop(key, None)
-        return self.by_target.service_changed(key) + self.by_endpoint.service_changed(key)
+        self.by_endpoint.mark_outdated(key)
+        return self.by_target.service_changed(key)
 
     def _read_slices(self, key: ServiceKey, *, with_unready: bool) -> dict[bytes, ServiceHost]:
         hosts: dict[bytes, ServiceHost] = {}

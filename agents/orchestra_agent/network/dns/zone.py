@@ -56,6 +56,8 @@ _NAME_SERVER: Final = (b"ns", b"dns")
 _ISSUER: Final = parse_name(CLUSTER_TLS_NAME)
 # The record type for a packed address of each length.
 _TYPE_BY_LENGTH: Final = {4: RdataType.A, 16: RdataType.AAAA}
+# The dependency of an answer that a change of any Service may affect.
+_ANY_SERVICE: Final = object()
 _NXDOMAIN = DnsAnswer(Rcode.NXDOMAIN)
 # The name exists, but has no records of the requested type.
 _NO_DATA = DnsAnswer(Rcode.NOERROR)
@@ -74,9 +76,8 @@ class Zone:
         self._hosts = HostIndex(catalog)
         self._aliases = AliasIndex(catalog)
         self._domain = parse_name(network.domain or DEFAULT_DOMAIN)
-        self._ranges = [
-            ip_network(each, strict=False) for each in (*network.pod_cidrs, *network.service_cidrs)
-        ]
+        self._pod_ranges = [ip_network(each, strict=False) for each in network.pod_cidrs]
+        self._service_ranges = [ip_network(each, strict=False) for each in network.service_cidrs]
         self._own_addresses = pack_addresses([own_address])
         # The SOA's serial, refresh, retry, expire and minimum. Clients use only the last, as negative TTL.
         times = (1, 7200, 1800, 86400, TTL_S)
@@ -91,7 +92,7 @@ class Zone:
         affected_addresses = self._hosts.service_changed(key)
         # The dependency of an alias is the key that a Service named like its last label would have.
         alias_keys = [(namespace, alias.rpartition(".")[2]) for alias in self._aliases.service_changed(key)]
-        return [key, namespace, *affected_addresses, *alias_keys]
+        return [key, namespace, _ANY_SERVICE, *affected_addresses, *alias_keys]
 
     def has_short_name(self, namespace: str, name: Name) -> bool:
         """Returns whether a name, without any domain, is that of a Service or an alias in a namespace."""
@@ -139,12 +140,13 @@ class Zone:
             apex = name[-2:]
             dependency = address
             owners = self._hosts.by_target.owners(address)
-            if not owners:
-                if not any(ip_address(address) in each for each in self._ranges):
-                    return None, dependency
+            if not owners and any(ip_address(address) in each for each in self._pod_ranges):
                 # CoreDNS always adds these names. Here they never compete with a StatefulSet pod's own name,
                 # or with the name that the LAN has for a machine.
                 owners = self._hosts.by_endpoint.owners(address)
+                dependency = _ANY_SERVICE
+            elif not owners and not any(ip_address(address) in each for each in self._service_ranges):
+                return None, dependency
             targets = [self._full_name(key, host) for key, host in owners]
             pointers = [_pointer_record(name, each) for each in targets[:max_records] if is_valid_name(each)]
             found = _answer_with_type(pointers, type_) if pointers else _NXDOMAIN

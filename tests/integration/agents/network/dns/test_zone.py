@@ -154,6 +154,15 @@ async def test_an_endpoint_behind_a_cluster_ip_is_named_only_if_it_has_no_other_
 
 
 @staged()
+async def test_a_deleted_service_names_no_endpoint(stage):
+    pointer = reverse("10.244.0.7")
+    assert await stage.short(pointer, "PTR") == [f"10-244-0-7.{WEB}"]
+    stage.catalog.set_slice(slice_of("web", endpoint("10.244.0.7"), endpoint("10.244.0.8")))
+    stage.catalog.remove_service("shop", "web")
+    assert await stage.short(pointer, "PTR") == NO_NAME
+
+
+@staged()
 async def test_a_change_drops_only_the_replies_that_it_concerns(stage):
     others = [DB, "gone.shop.svc.k.test", reverse("10.96.0.11")]
     for name in (WEB, *others):
