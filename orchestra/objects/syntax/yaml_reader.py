@@ -21,7 +21,7 @@ LOADER: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _SEPARATOR = re.compile(r"^---(?=[ \t\r\n]|\Z)", re.MULTILINE)
 # A document's directives with their comments and blank lines, and the `...` that may end the previous one.
 _PROLOGUE = re.compile(
-    r"^(?:\.\.\. *+\n)?%(?:YAML|TAG)[ \t][^\n]*+\n(?:[ \t\r]*+(?:[%#][^\n]*+)?\n)*+", re.MULTILINE
+    r"^(?:\.\.\. *+\n%|%(?:YAML|TAG)[ \t])[^\n]*+\n(?:[ \t\r]*+(?:[%#][^\n]*+)?\n)*+", re.MULTILINE
 )
 _TAG_DIRECTIVE = re.compile(r"^%TAG[ \t].*", re.MULTILINE)
 # The parser compares each %TAG with all the others, and copies its prefix into every tag that uses it.

@@ -255,6 +255,11 @@ def test_a_tag_directive_applies_to_the_next_document_only(end, newline):
     )
 
 
+def test_an_unknown_directive_between_documents_is_ignored():
+    text = b"services: {a: {image: x}}\n...\n%FOO bar\n---\nservices: {a: {user: me}}\n"
+    assert load_bytes({"compose.yaml": text}).model["services"]["a"]["user"] == "me"
+
+
 def test_tag_directives_are_limited():
     text = "".join(f"%TAG !e{number}! !a\n" for number in range(100)) + "---\nservices: {}\n"
     assert "the %TAG directives have more than 1000 characters" in refusal(single(text))
