@@ -76,7 +76,7 @@ class StoreMigrator:
         await self._wait_for_rollback(stored)
         is_unchanged = Compare(FORMAT_KEY, CompareTarget.MOD, CompareResult.EQUAL, stored.mod_revision)
         if (await self._store.commit([is_unchanged], [put_format(LAST_RELEASE_FORMAT)])).succeeded:
-            log.info("the last release has led since the store's migration, which is therefore repeated")
+            log.info("an earlier release has led since the store's migration, which is therefore repeated")
 
     async def _wait_for_rollback(self, stored_format: KeyValue) -> None:
         """Reads the history of LEADER_KEY too, because the key is replaced or deleted when a term ends."""

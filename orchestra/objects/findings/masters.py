@@ -64,7 +64,10 @@ def master_findings(members: Sequence[api.ClusterMember], views: Views) -> Itera
 
 def old_master(refusal: str) -> Finding:
     """Reports a master on an external etcd that is too old to run beside the others."""
-    remedy = "stop it now: it writes to etcd, and its clients bypass this release's checks"
+    remedy = (
+        "stop it now, because it writes to etcd without this release's checks. Then start it on this "
+        "release, or run `orchestra revoke master/NAME`"
+    )
     return Finding(refusal, remedy, is_fatal=False, is_outage=True)
 
 

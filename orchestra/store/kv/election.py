@@ -35,7 +35,7 @@ def encode_leader(leader: Leader, term: int) -> bytes:
 
 
 def is_rollback(leader: KeyValue | None, stored_format: KeyValue) -> bool:
-    """Whether a version of LEADER_KEY is newer than the store's format, and of 0.7.0, which names none."""
+    """Whether 0.7.0 wrote this leader key after the format was stored. Its value has no field `format`."""
     if leader is None or not leader.value:
         return False
     return leader.mod_revision > stored_format.mod_revision and b'"format":' not in leader.value
