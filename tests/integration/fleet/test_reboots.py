@@ -54,8 +54,10 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
         return sorted((await typed("get pods -o jsonpath={.items[*].spec.nodeName}")).split())
 
     async def until_counted(starts: str) -> None:
+        # There may be one more start, if a shutdown's signal reaches the container before the agent.
         await until(
-            lambda: typed("logs -n kube-public deployment/counter", None), lambda log: starts in log.split()
+            lambda: typed("logs -n kube-public deployment/counter", None),
+            lambda log: any(word.startswith(starts) for word in log.split()),
         )
 
     with Machines(tmp_path, 2) as machines:
