@@ -53,11 +53,10 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
     async def places() -> list[str]:
         return sorted((await typed("get pods -o jsonpath={.items[*].spec.nodeName}")).split())
 
-    async def until_counted(starts: str) -> None:
-        # There may be one more start, if a shutdown's signal reaches the container before the agent.
+    async def until_counted(*accepted: str) -> None:
         await until(
             lambda: typed("logs -n kube-public deployment/counter", None),
-            lambda log: any(word.startswith(starts) for word in log.split()),
+            lambda log: any(starts in log.split() for starts in accepted),
         )
 
     with Machines(tmp_path, 2) as machines:
@@ -82,7 +81,8 @@ async def test_machines_reboot_and_get_their_pods_back(tmp_path: Path, monkeypat
             assert (await typed("node reboot --all")).endswith("node/pi2 rebooted\n")
             assert not boots & {machines.run(name, BOOT_ID) for name in machines.names}
             assert (await typed("node status")).count(" Done ") == 2
-            await until_counted("xx")
+            # There is a third start if the shutdown's signal reaches the container before the agent.
+            await until_counted("xx", "xxx")
             await typed("delete -n kube-public deployment counter")
 
             assert "to pi2: pi1 has 2 of 2 replicas (dry run)" in await typed("rebalance --dry-run")
