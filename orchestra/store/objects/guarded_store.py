@@ -127,7 +127,7 @@ class WriteBarrier:
         try:
             await asyncio.wait_for(self._lifted.wait(), seconds)
         except TimeoutError:
-            message = f"nothing was written: {self.reason}"
+            message = f"nothing is written or scheduled yet: {self.reason}"
             raise Unavailable(message, retry_after_ms=RETRY_AFTER_MS, not_done=True) from None
 
 

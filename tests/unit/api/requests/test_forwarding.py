@@ -11,6 +11,7 @@ from orchestra.base.errors import Unavailable
 from orchestra.hosts.fleet.cluster_client import is_busy
 from orchestra.pb.insight_v1_pb2 import Ref
 from orchestra.store.kv.election import Leader
+from orchestra.store.objects.guarded_store import WriteBarrier
 
 FROM_FOLLOWER = SimpleNamespace(invocation_metadata=lambda: [(FORWARDED_BY, "m2")])
 
@@ -25,3 +26,9 @@ async def test_a_leader_says_why_it_is_not_ready(context, hindrance, message):
     with pytest.raises(Unavailable, match=message) as refusal:
         await forwarding.unary(INSIGHT, "Why", Ref(), context)
     assert is_busy(str(refusal.value)), "`fleet upgrade` would roll back instead of waiting"
+
+
+async def test_fleet_waits_for_a_master_that_holds_back_a_write():
+    with pytest.raises(Unavailable, match="m3 is down") as refusal:
+        await WriteBarrier("m3 is down").wait(seconds=0)
+    assert is_busy(str(refusal.value))
