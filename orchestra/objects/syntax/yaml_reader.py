@@ -121,8 +121,8 @@ def _chunks(text: str) -> Iterator[tuple[int, str]]:
     """Splits a stream into documents, each with the number of lines before it.
 
     A `---` at the start of a line is always a separator: YAML does not allow it in a scalar. The rest of that
-    line belongs to the document (`--- {a: b}`). So do the `%TAG` directives before it, and other directives
-    are ignored.
+    line belongs to the document (`--- {a: b}`). So do the `%TAG` directives before it, and `%YAML` is
+    ignored.
     """
     start = line = 0
     header = ""

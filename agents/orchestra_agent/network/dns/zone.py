@@ -3,8 +3,9 @@
 Records are built on demand from the catalog.
 
 The caller caches replies. So each answer comes with its *dependency*, which names the data that it was built
-from: a Service's key, a namespace, a packed IP address, or None if it needs no Service. `service_changed`
-returns the dependencies that a change affects, and the caller drops the cached replies that have one of them.
+from: a Service's key, a namespace, a packed IP address, `_ANY_SERVICE`, or None if it needs no Service.
+`service_changed` returns the dependencies that a change affects, and the caller drops the cached replies that
+have one of them.
 
 Source: Kubernetes DNS-Based Service Discovery (kubernetes/dns/docs/specification.md); RFC 2308.
 """
