@@ -4,9 +4,9 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import ExtensionResponse, FailureCause, RemoteError
 from orchestra.pb import apiregistration, core, meta
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 
 NAME, ROOT = "v1.shop.example", "/apis/shop.example/v1"
 ALL_VERBS = ["delete", "deletecollection", "get", "list", "patch", "watch"]

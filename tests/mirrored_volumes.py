@@ -1,7 +1,7 @@
 """Builds mirrored volumes and their nodes in a given state, for tests without the controller and DRBD."""
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.pb import core, meta, storage
 
 RESYNCING = "resynchronizing node b (40%)"
@@ -9,13 +9,13 @@ RESYNCING = "resynchronizing node b (40%)"
 
 def set_state(volume: storage.PersistentVolume, why_degraded: str = "", primary: str = "a") -> None:
     """Puts a volume on the nodes a and b. With `why_degraded`, the peer's copy is out of date."""
-    state = mirrors.LINKING if why_degraded else mirrors.IN_SYNC
+    state = drbd.LINKING if why_degraded else drbd.IN_SYNC
     peer = "b" if primary == "a" else "a"
     volumes.set_node(volume, primary)
-    mirrors.write_mirror(volume, mirrors.Mirror(state=state, link=7, peer=peer, is_formatted=True))
-    volume.metadata.annotations.pop(mirrors.DEGRADED, None)
+    drbd.write_mirror(volume, drbd.Mirror(state=state, link=7, peer=peer, is_formatted=True))
+    volume.metadata.annotations.pop(drbd.DEGRADED, None)
     if why_degraded:
-        volume.metadata.annotations[mirrors.DEGRADED] = why_degraded
+        volume.metadata.annotations[drbd.DEGRADED] = why_degraded
 
 
 def mirrored_volume(why_degraded: str = "") -> storage.PersistentVolume:

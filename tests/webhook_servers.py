@@ -5,8 +5,8 @@ import base64
 import inspect
 import json
 
+from orchestra.apiserver.extension_client import ExtensionResponse, FailureCause, RemoteError
 from orchestra.objects.codec import from_manifest
-from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 
 EVERYTHING = {"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}
 

@@ -21,8 +21,8 @@ from orchestra_agent.daemon.master_handler import MasterHandler
 from orchestra_agent.daemon.parts import AgentParts
 from orchestra_agent.daemon.shutdown import RESTART_SECONDS, AgentShutdown
 from orchestra_agent.daemon.tree import start_tree
+from orchestra_agent.features.mesh.membership import registered_address
 from orchestra_agent.masters.session.death_notice import DeathNoticeUpdater
-from orchestra_agent.network.mesh.membership import registered_address
 from orchestra_agent.node import user_ids
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.damaged_files import move_damaged_files

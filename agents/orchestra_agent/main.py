@@ -9,7 +9,7 @@ import os
 from collections.abc import Sequence
 
 from orchestra.aio.backoff import Backoff
-from orchestra.aio.rpc.http2.sockets import Dialling
+from orchestra.aio.rpc.native.sockets import Dialling
 from orchestra.aio.supervisor import Supervisor
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger

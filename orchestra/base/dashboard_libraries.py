@@ -7,7 +7,7 @@ from typing import Final
 import orchestra
 
 # Relative to the package's parent.
-_PAGE: Final = "orchestra/api/rest/dashboard/page"
+_PAGE: Final = "orchestra/features/dashboard/page"
 REMEDY: Final = (
     "Its build could not fetch the dashboard's libraries from npm's registry. When that registry, or a "
     "mirror named in npm_config_registry, can be reached, run ./scripts/setup in a checkout, or install "

@@ -8,7 +8,7 @@ from typing import Final
 from urllib.parse import quote
 
 from orchestra.aio.http1 import BadHead, status_of_get
-from orchestra.objects.faults.traffic import Traffic, TrafficCounter
+from orchestra.objects.probe_traffic import Traffic, TrafficCounter
 
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 

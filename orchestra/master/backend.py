@@ -8,13 +8,13 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Protocol
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
+from orchestra.features.backups.api.service import BackupsService
 from orchestra.security.access.filters.gate import Gate
-from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store
 from orchestra.store.kv.election import LeaderElection
-from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.health import GroupContact
 
 if TYPE_CHECKING:

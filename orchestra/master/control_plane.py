@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from orchestra.aio.actor import Factory, OnDemand
 from orchestra.aio.backoff import Backoff
-from orchestra.api.grpc.copy_streams import run_with_claims_limit
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import UnreadableObject
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, DeadlineExceeded
 from orchestra.base.log import get_logger
@@ -26,20 +28,18 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
-from orchestra.control.edge.demand import EdgeDemand
 from orchestra.control.scheduling.scheduler import Scheduler
+from orchestra.features.ingress.control.demand import EdgeDemand
+from orchestra.features.volume_copies.copy_streams import run_with_claims_limit
+from orchestra.informers import Informers
+from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import EVENT, NODE, POD, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.ranges import KUBERNETES
-from orchestra.store.change_detection import NO_PART
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import NO_TERM, LeaderTerm
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import UnreadableObject
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.context import Edge
+    from orchestra.features.ingress.control.context import Edge
 
 log = get_logger("control-plane")
 
@@ -144,7 +144,7 @@ class ControlPlane:
         self._deletions = 0
 
     def _load_edge(self) -> "Factory[Edge]":
-        from orchestra.control.edge.context import Edge
+        from orchestra.features.ingress.control.context import Edge
 
         return lambda: Edge(
             self.controllers.context, self.hub.routes, self.sign_in_provider, self.scheduler.home

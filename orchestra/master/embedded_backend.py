@@ -12,13 +12,15 @@ from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.services import path_of
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
-from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members, hex_id
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.system.portability import sync_directory
-from orchestra.master.backups.settings import BackupSettings
+from orchestra.features.backups.api.service import BackupsService
+from orchestra.features.backups.control.settings import BackupSettings
 from orchestra.master.membership.bootstrap import has_run, make_data_dir, prepare_bootstrap
 from orchestra.master.membership.health import MemberHealth
 from orchestra.master.membership.hello import HelloResponder
@@ -31,22 +33,20 @@ from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.guard import PortGuard
 from orchestra.security.access.keyring.store_layout import BACKUP_SETTING
 from orchestra.security.auth.node_authorizer import CONNECT_PEER
-from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import STORE_FORMAT
-from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MembershipRefused
 from orchestra.store.replication.network.hello import AskHello, ask_hello
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.api.etcd.server import EtcdServer
-    from orchestra.master.backups.enabling.runner import EnabledBackups
-    from orchestra.master.backups.scheduled import ScheduledBackups
-    from orchestra.master.local_snapshots import LocalSnapshots
+    from orchestra.features.backups.control.enabling.runner import EnabledBackups
+    from orchestra.features.backups.control.local_snapshots import LocalSnapshots
+    from orchestra.features.backups.control.scheduled import ScheduledBackups
+    from orchestra.features.etcd_api.server import EtcdServer
     from orchestra.store.replication.network.grpc_transport import GrpcTransport
 
 log = get_logger("master")
@@ -102,7 +102,7 @@ class EmbeddedBackend:
             self._backups = self._scheduled_backups(settings.backups)
 
     def _scheduled_backups(self, settings: BackupSettings) -> "ScheduledBackups":
-        from orchestra.master.backups.scheduled import ScheduledBackups
+        from orchestra.features.backups.control.scheduled import ScheduledBackups
 
         data_dir = self._settings.data_dir
         return ScheduledBackups(
@@ -114,13 +114,13 @@ class EmbeddedBackend:
             with self.store.watch(BACKUP_SETTING) as watch:
                 while not (await self.store.range(Range(BACKUP_SETTING, serializable=True))).kvs:
                     await anext(watch)
-            await import_in_thread("orchestra.master.backups.enabling.runner")
-            from orchestra.master.backups.enabling.runner import EnabledBackups
+            await import_in_thread("orchestra.features.backups.control.enabling.runner")
+            from orchestra.features.backups.control.enabling.runner import EnabledBackups
 
             self._backups = EnabledBackups(self._member, self.gate.keys, self._scheduled_backups)
         if items is not None:
-            await import_in_thread("orchestra.master.backups.coverage.service")
-            from orchestra.master.backups.coverage.service import mark_newly_covered
+            await import_in_thread("orchestra.features.backups.control.coverage.service")
+            from orchestra.features.backups.control.coverage.service import mark_newly_covered
 
             await mark_newly_covered(self.store, items)
         await self._backups.run(recorder, items)
@@ -200,8 +200,8 @@ class EmbeddedBackend:
         # Set this before the member can win an election, because the leader writes its address to the store.
         self._member.api_address = api_address
         if settings.etcd_listen:
-            await import_in_thread("orchestra.api.etcd.server")
-            from orchestra.api.etcd.server import EtcdServer
+            await import_in_thread("orchestra.features.etcd_api.server")
+            from orchestra.features.etcd_api.server import EtcdServer
 
             self._etcd = EtcdServer(
                 self._member,
@@ -219,8 +219,8 @@ class EmbeddedBackend:
             supervisor.start("local-snapshots", self._keep_local_snapshots)
 
     async def _local_snapshots(self) -> "LocalSnapshots":
-        await import_in_thread("orchestra.master.local_snapshots")
-        from orchestra.master.local_snapshots import LocalSnapshots
+        await import_in_thread("orchestra.features.backups.control.local_snapshots")
+        from orchestra.features.backups.control.local_snapshots import LocalSnapshots
 
         if self._snapshots is None:
             folder = self._settings.data_dir / _LOCAL_SNAPSHOTS
@@ -280,7 +280,7 @@ class EmbeddedBackend:
             self._backups.add_metrics(metrics)
 
     async def etcd_metrics(self) -> "Metrics":
-        from orchestra.master.store_metrics import store_metrics
+        from orchestra.features.component_metrics.store_metrics import store_metrics
 
         return store_metrics(self._member, self._transport)
 

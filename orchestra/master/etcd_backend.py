@@ -12,24 +12,24 @@ from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.grpc.members import Members
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import as_api_errors
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
+from orchestra.features.backups.api.service import BackupsService
 from orchestra.master.security import open_gate
 from orchestra.master.settings import MasterSettings
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.security.access.filters.gate import Gate
-from orchestra.store.events import Recorder
 from orchestra.store.kv.contract import NotProposed, Store, StoreUnavailable
 from orchestra.store.kv.election import LeaderElection
 from orchestra.store.kv.etcd import EtcdCompactor, EtcdElection, EtcdStore
 from orchestra.store.kv.etcd.presence import MasterPresence
 from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, checked_format
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import as_api_errors
 from orchestra.store.replication.health import GroupContact
 from orchestra.store.replication.network.releases import release_refusal
 

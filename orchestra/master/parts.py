@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.api.grpc.server import ApiServer
+from orchestra.apiserver import ObjectStore
 from orchestra.base.live_settings import LiveSettings
-from orchestra.control.insight.history.changes import ChangeRecorder
-from orchestra.images.registry.service import RegistryService
+from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
+from orchestra.features.registry.api.service import RegistryService
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.planned_stop import PlannedStop
 from orchestra.master.settings import MasterSettings
 from orchestra.master.web import HttpDispatcher
 from orchestra.security.access.encryption.encrypted_store import EncryptedStore
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

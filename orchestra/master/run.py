@@ -22,9 +22,10 @@ from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
 from orchestra.api.grpc.security.rules import rules_for
-from orchestra.api.grpc.security.sign_in_loader import SignInLoader
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.requests.tokens import first_token_signer
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import WriteBarrier
 from orchestra.base.addresses import host_port
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError
@@ -32,8 +33,9 @@ from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
 from orchestra.base.system.open_files_limit import raise_open_files_limit
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.images.registry.disk import FOLDER
-from orchestra.images.registry.service import RegistryService
+from orchestra.features.registry.api.disk import FOLDER
+from orchestra.features.registry.api.service import RegistryService
+from orchestra.features.sign_in.api.loader import SignInLoader
 from orchestra.master.backend import StoreBackend
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.parts import MasterParts
@@ -49,8 +51,6 @@ from orchestra.pb import identity_v1_pb2 as identity
 from orchestra.security.access.filters.guard import PortGuard
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.store.kv.local import LocalStore
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import WriteBarrier
 
 log = get_logger("master")
 

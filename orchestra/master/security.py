@@ -12,12 +12,15 @@ import time
 from functools import partial
 
 from orchestra.aio.rpc.contract import LocalAccess
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission import controller_plugins
+from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.base.addresses import LOCAL_API_HOST, is_loopback
 from orchestra.base.clock import Clock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
-from orchestra.control.insight.history.changes import ChangeRecorder
+from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.master.backend import StoreBackend
 from orchestra.master.settings import MasterSettings, host_of, is_wildcard
 from orchestra.objects.kinds import SECRET
@@ -34,9 +37,6 @@ from orchestra.security.access.keyring import trust as trust_record
 from orchestra.security.access.keyring.key_file import load_keys
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.pki.keys import derived_key, key_id
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import controller_plugins
-from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.persistence.identity import WAL
 
 log = get_logger("master")

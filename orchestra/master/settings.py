@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from orchestra.base.addresses import LOCAL_API_HOST
-from orchestra.master.backups.settings import BackupSettings
-from orchestra.objects.network.https import AcmeSettings
+from orchestra.features.backups.control.settings import BackupSettings
+from orchestra.features.ingress.model.https import AcmeSettings
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.pods.fencing import SITE_CUT_TIMEOUT_MS
 from orchestra.security.access.filters.audit import AuditSettings
@@ -16,9 +16,9 @@ from orchestra.security.auth.tokens import JoinString
 from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
-    from orchestra.control.node_autoscaler.shapes import NodeShape
+    from orchestra.features.node_autoscaler.shapes import NodeShape
+    from orchestra.features.sign_in.oidc.settings import AuthenticationSettings
     from orchestra.objects.nodes.maintenance_windows import Window
-    from orchestra.security.access.oidc.settings import AuthenticationSettings
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0

@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
 from orchestra.aio.loading import import_in_thread
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.exposure.policy import stored_policy
@@ -24,8 +26,6 @@ from orchestra.store.mvcc.store_format import (
     checked_format,
     put_format,
 )
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("master")
 

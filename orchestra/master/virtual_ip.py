@@ -17,7 +17,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final, NamedTuple
 
-from orchestra.aio.rpc.http2.server import Http2Server
+from orchestra.aio.rpc.native.server import Http2Server
 from orchestra.aio.waiting import first_of
 from orchestra.base.addresses import host_port
 from orchestra.base.errors import OrchestraError, UsageError

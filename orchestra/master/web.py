@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse
 from orchestra.api.grpc.server import ApiServer
-from orchestra.images.registry.service import RegistryService
+from orchestra.apiserver import ObjectStore
+from orchestra.features.registry.api.service import RegistryService
 from orchestra.master.backend import StoreBackend
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.api.rest.server import RestApi
@@ -58,8 +58,8 @@ class HttpDispatcher:
         return await rest.answer(request)
 
     async def _open_dashboard(self) -> HttpHandler:
-        await import_in_thread("orchestra.api.rest.dashboard.handler")
-        from orchestra.api.rest.dashboard.handler import Dashboard
+        await import_in_thread("orchestra.features.dashboard.api.handler")
+        from orchestra.features.dashboard.api.handler import Dashboard
 
         self._dashboard = Dashboard(self._answer_rest, self._backend.gate, self._objects).answer
         return self._dashboard
@@ -70,8 +70,8 @@ class HttpDispatcher:
             self._rest.stop()
 
     async def _open_rest(self) -> "RestApi":
-        await import_in_thread("orchestra.api.rest.assembly")
-        from orchestra.api.rest.assembly import rest_api
+        await import_in_thread("orchestra.master.routes")
+        from orchestra.master.routes import rest_api
 
         contact = self._backend.contact
         # A concurrent request may have set `_rest` during the import.

@@ -13,7 +13,7 @@ event loop in a thread of its own.
 # This stands in for `typing.TYPE_CHECKING`, because every run of pytest imports this file for the plugin.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from orchestra.objects.faults.traffic import Outage, Traffic
+    from orchestra.objects.probe_traffic import Outage, Traffic
     from orchestra.testing.cluster import AsyncCluster, Cluster
     from orchestra.testing.errors import ClusterError, CommandError, FaultError, NeedsRoot
     from orchestra.testing.handles import AsyncFault, Fault, Probe
@@ -35,7 +35,7 @@ __all__ = (
 )
 
 _MODULES = {
-    "orchestra.objects.faults.traffic": ("Outage", "Traffic"),
+    "orchestra.objects.probe_traffic": ("Outage", "Traffic"),
     "orchestra.testing.cluster": ("AsyncCluster", "Cluster"),
     "orchestra.testing.errors": ("ClusterError", "CommandError", "FaultError", "NeedsRoot"),
     "orchestra.testing.handles": ("AsyncFault", "Fault", "Probe"),

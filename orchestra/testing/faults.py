@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import BadRequest
+from orchestra.features.chaos.model.specs import NETWORK_KINDS, describe, validate
 from orchestra.linux.ip import IpNetwork
-from orchestra.objects.faults.specs import NETWORK_KINDS, describe, validate
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing.errors import FaultError, NeedsRoot
 from orchestra.testing.machines.daemons import Daemons
@@ -24,7 +24,7 @@ from orchestra.testing.machines.machine import Machine
 from orchestra.testing.machines.switch import GATEWAY, Switch
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.faults.injection import PacketFault
+    from orchestra_agent.features.chaos.network.injection import PacketFault
 
 _DISCARD_PORT: Final = 9
 # How long a packet fault may take to affect its first packet. Rare loss needs many.
@@ -161,8 +161,8 @@ class Faults:
                 await self._check_effect(fault, await in_thread(self._add_rules, fault))
 
     def _add_rules(self, fault: ActiveFault) -> "PacketFault":
-        from orchestra_agent.network.faults.injection import PacketFault
-        from orchestra_agent.network.faults.rules import Scope
+        from orchestra_agent.features.chaos.network.injection import PacketFault
+        from orchestra_agent.features.chaos.network.rules import Scope
 
         peers: list[IpNetwork] = [] if fault.spec.peers else [ip_network("0.0.0.0/0"), ip_network("::/0")]
         for name in fault.spec.peers:

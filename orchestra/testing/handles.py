@@ -4,8 +4,8 @@ from collections.abc import Awaitable, Callable, Generator, Sequence
 from types import TracebackType
 from typing import Generic, Literal, Self, TypeVar
 
-from orchestra.objects.faults.specs import describe
-from orchestra.objects.faults.traffic import Traffic
+from orchestra.features.chaos.model.specs import describe
+from orchestra.objects.probe_traffic import Traffic
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.faults import ActiveFault

@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from orchestra.images.building.archives import is_layout
+from orchestra.images.archives import is_layout
 from orchestra.images.oci.references import parse_reference
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.running import RunningCluster

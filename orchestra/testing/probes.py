@@ -4,7 +4,7 @@ import asyncio
 from typing import Final
 
 from orchestra.client.probing import run_probe
-from orchestra.objects.faults.traffic import Traffic, TrafficCounter
+from orchestra.objects.probe_traffic import Traffic, TrafficCounter
 from orchestra.testing.errors import ClusterError
 from orchestra.testing.relays import Ways, connect
 

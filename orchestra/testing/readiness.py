@@ -6,12 +6,12 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.chaos.applications import DAEMON_SET, Inventory, applications_of
-from orchestra.chaos.survey import read_inventory
-from orchestra.chaos.weaknesses import services_of
 from orchestra.client import Client
 from orchestra.client.waiting.readiness import wait_for_object
 from orchestra.client.waiting.unready import unready_reason
+from orchestra.features.chaos.engine.applications import DAEMON_SET, Inventory, applications_of
+from orchestra.features.chaos.engine.survey import read_inventory
+from orchestra.features.chaos.engine.weaknesses import services_of
 from orchestra.objects.kinds import DAEMON_SET as DAEMON_SET_KIND
 from orchestra.objects.kinds import JOB, ApiObject, kind_of
 from orchestra.objects.pods.readiness import is_ready

@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Final
 
 from orchestra.base.errors import ApiError
-from orchestra.chaos.survey import find_weaknesses
 from orchestra.client import Client
+from orchestra.features.chaos.engine.survey import find_weaknesses
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

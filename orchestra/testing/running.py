@@ -18,9 +18,9 @@ from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.client import Client, Credentials
 from orchestra.client.waiting.watches import watch_objects_until
+from orchestra.features.chaos.model.specs import describe
 from orchestra.hosts.local.addresses import MASTERS_MAX
-from orchestra.images.cache.mirror import registries_file
-from orchestra.objects.faults.specs import describe
+from orchestra.images.cache.registry_settings import registries_file
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.network import NO_RANGE, POD_NETWORK
 from orchestra.objects.pods.readiness import is_ready

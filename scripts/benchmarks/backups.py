@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
-from orchestra.base.restic.locating import require_restic
+from orchestra.features.backups.restic.locating import require_restic
 from scripts.benchmarks.figures import Figure
 from scripts.benchmarks.pods import cluster_of
 from tests.integration.backups.conftest import Where

@@ -22,13 +22,13 @@ from pathlib import Path
 from typing import Any
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.ingress.model.annotations.traefik.names import API_GROUPS
 from orchestra.objects.codec.decode import decode
-from orchestra.objects.ingress.traefik.names import API_GROUPS
 from orchestra.objects.kinds import CONFIG_MAP, EVENT, INGRESS, SECRET, SERVICE
 from orchestra.objects.manifests import load_documents
 from orchestra.pb import core, custom, meta, networking
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener
-from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener
+from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
 from tests.first_tier import guarded
 from tests.integration.haproxy.rig import pem
 from tests.unit.control.edge.ingress.traefik_objects import traefik_definition

@@ -23,11 +23,11 @@ from typing import Any
 
 import yaml
 
-from orchestra.compose.conversion import Level, Target, convert
-from orchestra.compose.disk_files import DiskFiles
-from orchestra.compose.loading import DiskReader, load_project
-from orchestra.compose.project import ComposeError, Project
-from orchestra.compose.rendering import render_json, render_yaml
+from orchestra.features.compose.conversion import Level, Target, convert
+from orchestra.features.compose.disk_files import DiskFiles
+from orchestra.features.compose.loading import DiskReader, load_project
+from orchestra.features.compose.project import ComposeError, Project
+from orchestra.features.compose.rendering import render_json, render_yaml
 from orchestra.objects.pods.network import POLICIES_ENFORCED
 from orchestra.pb import core
 from scripts.installer.programs import search_path

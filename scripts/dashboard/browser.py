@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 
 from playwright.async_api import Browser, async_playwright
 
-from orchestra.cli.dashboard import sign_in_link
 from orchestra.client import Client
+from orchestra.features.dashboard.commands.relay import sign_in_link
 
 # This build of Chromium has the same engine as the full browser. It has no window frame and no address bar, which
 # the full browser renders for each new context even when it is headless, at about a second of CPU time.

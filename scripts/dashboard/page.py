@@ -17,7 +17,7 @@ from pathlib import Path
 
 from scripts.installer.programs import PAGE_TOOLS, ROOT, TOOLS, search_path
 
-PAGE = ROOT / "orchestra/api/rest/dashboard/page"
+PAGE = ROOT / "orchestra/features/dashboard/page"
 MODULES = TOOLS / "page-tools" / "node_modules"
 
 

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 LOCK_FILE = "scripts/dashboard/tools/package-lock.json"
-FOLDER = "orchestra/api/rest/dashboard/page/vendor"
+FOLDER = "orchestra/features/dashboard/page/vendor"
 # Lists what the folder holds. It is written last, so a folder without it is incomplete.
 CONTENTS = "contents.txt"
 # The files that the page loads from each package. The import maps of its HTML files name the entry points.

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from orchestra.apiserver.bundled import bundled_crd
 from orchestra.objects.codec import to_manifest
-from orchestra.store.objects.bundled import bundled_crd
 
 
 def gateway_crd(plural: str) -> dict[str, Any]:

@@ -4,7 +4,7 @@ import ctypes
 import socket
 import struct
 
-from orchestra.aio.rpc.http2.sockets import set_tcp_keepalive
+from orchestra.aio.rpc.native.sockets import set_tcp_keepalive
 
 _SO_ATTACH_FILTER = 26
 # The classic BPF instruction `ret #0`, which drops a packet.

@@ -41,12 +41,14 @@ def install(name: str) -> None:
                 return
         raise NotInstalled(f"no suite of Debian has provided {name}")
 
-    make_once(name, [Path(__file__).resolve(), ROOT / "orchestra/base/system/haproxy.py"], make)
+    make_once(
+        name, [Path(__file__).resolve(), ROOT / "orchestra/features/ingress/model/haproxy_program.py"], make
+    )
 
 
 def _download(suites: Sequence[str], work: Path) -> list[Path]:
     """Returns the packages of HAProxy and its libraries. The machine's own lists of packages do not change."""
-    from orchestra.base.system.haproxy import TESTED_VERSIONS
+    from orchestra.features.ingress.model.haproxy_program import TESTED_VERSIONS
 
     mirrors = run(*APT, "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()
     mirror = mirrors[0] if mirrors else "http://deb.debian.org/debian"

@@ -3,12 +3,18 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from orchestra.objects.ingress.declarations import Declaration
-from orchestra.objects.ingress.parsing import GROUPS
-from orchestra.objects.ingress.traefik import middlewares, names, router, services, version_1
+from orchestra.features.ingress.model.annotations.declarations import Declaration
+from orchestra.features.ingress.model.annotations.parsing import GROUPS
+from orchestra.features.ingress.model.annotations.traefik import (
+    middlewares,
+    names,
+    router,
+    services,
+    version_1,
+)
 from scripts.reference_pages.markdown import code, page, table
 
-_SOURCE: Final = "the tables in orchestra/objects/ingress"
+_SOURCE: Final = "the tables in orchestra/features/ingress/model/annotations"
 _STATUSES: Final = """\
 | Status | Meaning |
 |---|---|

@@ -39,7 +39,7 @@ ALLOWED = {
         _PYTHON, "tests/integration/test_private_names.py::test_the_stack_of_a_busy_thread_is_described"
     ),
     # Python 3.13 has public methods, which these two use.
-    ("orchestra/aio/rpc/http2/certificates.py", "_sslobj"): Allowance(
+    ("orchestra/aio/rpc/native/certificates.py", "_sslobj"): Allowance(
         _PYTHON,
         "tests/integration/test_private_names.py::test_the_authority_of_a_connection_is_the_end_of_its_verified_chain",
     ),
@@ -49,7 +49,7 @@ ALLOWED = {
     ("orchestra/base/large_json.py", "json.scanner"): Allowance(
         _PYTHON, "tests/unit/test_long_work.py::test_large_json_can_be_interrupted_and_is_the_same"
     ),
-    ("orchestra/images/building/archives.py", "_proc_member"): Allowance(
+    ("orchestra/images/archives.py", "_proc_member"): Allowance(
         _PYTHON, "tests/unit/images/building/test_archives.py::test_refusals"
     ),
     ("orchestra/images/distribution/unix_connector.py", "_create_connection"): _CONNECTOR,
@@ -60,7 +60,10 @@ ALLOWED = {
     ("orchestra/aio/python_programs.py", "pip._vendor.packaging.markers.default_environment"): Allowance(
         "pip<28", "tests/integration/laptops/test_other_systems.py::test_images_and_backups_are_made"
     ),
-    ("orchestra/control/edge/certificates/dns01/lexicon_providers.py", "lexicon._private"): Allowance(
+    (
+        "orchestra/features/ingress/control/certificates/dns01/lexicon_providers.py",
+        "lexicon._private",
+    ): Allowance(
         "dns-lexicon<4",
         "tests/integration/edge/test_dns_providers.py::test_the_library_fits_our_table_and_writes_no_cache",
     ),

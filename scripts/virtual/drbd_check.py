@@ -18,11 +18,11 @@ import time
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
+from orchestra_agent.features.drbd import resource
+from orchestra_agent.features.drbd.copy_files import CopyFiles
+from orchestra_agent.features.drbd.programs import run
+from orchestra_agent.features.drbd.status import CONNECTED, DISKLESS, STAND_ALONE, Device
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mirrors import drbd
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
-from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
-from orchestra_agent.volumes.mirrors.programs import run
 from tests.simulation.mirrors.engine import CONNECTING
 from tests.simulation.mirrors.sequences import ROTTEN, SIDES, USED_BLOCKS, describe
 
@@ -87,13 +87,13 @@ class _Side:
     def __init__(self, home: Path, endpoint: str) -> None:
         self.files = CopyFiles(home, {})
         self.files.image.parent.mkdir(parents=True)
-        self.resource = drbd.Resource(self.files)
+        self.resource = resource.Resource(self.files)
         self.endpoint = endpoint
         # The unfinished writes, by their values.
         self.writes: dict[int, Future[None]] = {}
 
     def device(self) -> Device | None:
-        return None if self.resource.minor is None else drbd.read_devices()[self.resource.minor]
+        return None if self.resource.minor is None else resource.read_devices()[self.resource.minor]
 
     def blocks(self) -> list[int]:
         with self.files.image.open("rb", buffering=0) as file:
@@ -273,7 +273,7 @@ async def _observe(name: str, steps: list[str], port: int, log: _KernelLog, slot
 
 
 async def _main(sequences: dict[str, list[str]]) -> None:
-    await drbd.load_driver()
+    await resource.load_driver()
     rules = """
         table ip check {
             set cut { type inet_service; }

@@ -12,9 +12,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from orchestra_agent.volumes.mirrors import drbd
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
-from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.features.drbd import resource as drbd
+from orchestra_agent.features.drbd.copy_files import CopyFiles
+from orchestra_agent.features.drbd.mounter import Mounter
 
 _IMAGE_BYTES = 32 << 20
 _PRIMARY_ENDPOINT = "127.0.0.1:7999"

@@ -11,8 +11,8 @@ import subprocess
 from collections.abc import Mapping
 from ipaddress import ip_network
 
-from orchestra.linux.wireguard import Endpoint, WantedPeer
-from orchestra_agent.network.mesh.device import WireGuardDevice
+from orchestra_agent.features.mesh.device import WireGuardDevice
+from orchestra_agent.features.mesh.wireguard.config import Endpoint, WantedPeer
 
 _DEVICE = "check0"
 _PORT = 7999

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
@@ -15,14 +17,12 @@ from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.controllers.maintenance.drains import Drainer
-from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.features.maintenance.control.drains import Drainer
+from orchestra.features.volume_copies.control.inputs import VolumeObserver
+from orchestra.informers import Informers
 from orchestra.objects.custom import CustomDefinition
 from orchestra.objects.pods.fencing import LEASE_MS
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.waiting import DEADLINE_SECONDS
 

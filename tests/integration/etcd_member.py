@@ -9,7 +9,7 @@ from pathlib import Path
 
 import uvloop
 
-from orchestra.api.etcd.server import EtcdServer
+from orchestra.features.etcd_api.server import EtcdServer
 from orchestra.store.replication.member import Member
 
 ROOT = Path(__file__).resolve().parents[2]

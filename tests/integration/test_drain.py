@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from orchestra.base.errors import Forbidden, Reported
-from orchestra.client.waiting.draining import DrainOptions, drain
 from orchestra.control.controllers.plans.pods import is_deleting, pod_from_template
+from orchestra.features.maintenance.commands.draining import DrainOptions, drain
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from tests.conformance.place import message, pod

@@ -12,7 +12,7 @@ import pytest
 
 from orchestra.aio.rpc.contract import Tls
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
-from orchestra.aio.rpc.http2.server import Http2Server
+from orchestra.aio.rpc.native.server import Http2Server
 from tests.integration.api_master import Master, serving
 from tests.integration.installed_tools import program
 from tests.integration.interop import METHODS

@@ -12,9 +12,9 @@ import pytest
 
 from orchestra.aio.http2 import frames
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2 import client_connection
-from orchestra.aio.rpc.http2.channel import Http2Channel
-from orchestra.aio.rpc.http2.server import Http2Server
+from orchestra.aio.rpc.native.channel import Http2Channel
+from orchestra.aio.rpc.native.http2 import client_connection
+from orchestra.aio.rpc.native.server import Http2Server
 from tests.integration.installed_tools import program
 from tests.integration.rpc.certificates import Authority
 from tests.waiting import DEADLINE_SECONDS

@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from orchestra.aio.rpc.services import stub
-from orchestra.api.requests.insight import INSIGHT
+from orchestra.features.diagnosis.api.service import INSIGHT
 from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE, SECRET
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.online
 
 ROOT = Path(__file__).resolve().parents[2]
 SDIST = "import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])"
-PROGRAMS = "import orchestra.client, orchestra.master.embedded_backend, orchestra.api.etcd.server, orchestra_agent.main"
+PROGRAMS = "import orchestra.client, orchestra.master.embedded_backend, orchestra.features.etcd_api.server, orchestra_agent.main"
 _PRINTS_EXAMPLES_OF_RELEASE = """
 from orchestra.base.examples import examples_folder
 from orchestra.hosts.fleet.bundles.source import running_source

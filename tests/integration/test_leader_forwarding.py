@@ -16,19 +16,19 @@ from orchestra.aio.rpc.services import stub
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.requests.leader_service import LeaderService
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.client import Client
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.informers import Informers
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
 from orchestra.store.kv.election import Leader
-from orchestra.store.objects import ObjectStore
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.simulation.agents import SimulatedAgent
 from tests.integration.clusters import patient_client

@@ -8,18 +8,18 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver import ObjectEvent, ObjectStore, ObjectWatch
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, Conflict, Forbidden, NotFound, Unavailable
 from orchestra.control.controllers.custom_resources.plans import with_desired_status
+from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, EVENT, POD
 from orchestra.objects.selectors import parse_field_selector
 from orchestra.pb import core
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.kv.etcd import EtcdElection, EtcdStore, election
 from orchestra.store.mvcc.model import DeleteRange, Put, Range, Txn
-from orchestra.store.objects import ObjectEvent, ObjectStore, ObjectWatch
 from tests.integration.cuttable import Cuttable
 from tests.integration.etcd_server import EtcdServer
 from tests.unit.objects.custom.samples import crd, custom, definition

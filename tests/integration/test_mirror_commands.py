@@ -9,8 +9,8 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.api.grpc.prometheus import _add_object_states
-from orchestra.client.waiting.draining import DrainOptions, drain
 from orchestra.control.controllers.plans.pods import pod_from_template
+from orchestra.features.maintenance.commands.draining import DrainOptions, drain
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra_agent.daemon.reset import plan_reset
 from orchestra_agent.server.monitoring.volume_usage import _provisioned_stats

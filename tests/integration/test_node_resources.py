@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from orchestra.control.node_autoscaler.provider import run_program
+from orchestra.features.node_autoscaler.provider import run_program
 from orchestra.objects.kinds import EVENT, NODE, POD
 from tests.conformance.claims import claim, storage_class, user
 from tests.conformance.place import Place, is_over, is_running, pod, shell

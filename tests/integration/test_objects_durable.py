@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Invalid
+from orchestra.informers import Informer
 from orchestra.objects.kinds import POD, SERVICE
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
 from orchestra.store.replication.member import Member
 from tests.unit.store.samples import pod, service
 from tests.waiting import DEADLINE_SECONDS

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.findings.cluster import node_findings
+from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.objects.kinds import NODE, POD
 from tests.integration.api_master import serving
 from tests.integration.network import as_nobody

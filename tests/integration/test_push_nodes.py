@@ -6,7 +6,7 @@ import tempfile
 
 import pytest
 
-from orchestra.images.building.packages import LOCAL_PYTHON
+from orchestra.features.registry.building.packages import LOCAL_PYTHON
 from orchestra.images.oci import labels
 from orchestra.objects.kinds import NODE, POD
 from tests.conformance.place import Place, pod

@@ -29,7 +29,7 @@ FETCHER = """
 from pathlib import Path
 if not Path("registry").exists():
     raise SystemExit("no registry")
-folder = Path("orchestra/api/rest/dashboard/page/vendor")
+folder = Path("orchestra/features/dashboard/page/vendor")
 folder.mkdir(parents=True, exist_ok=True)
 (folder / "contents.txt").touch()
 """
@@ -66,7 +66,7 @@ def make_checkout(checkout: Path) -> None:
     for script in ("setup", "up"):
         shutil.copy(ROOT / "scripts" / script, checkout / "scripts")
     files = {
-        "orchestra/hosts/restic.py": "",
+        "orchestra/features/backups/hosts/provider.py": "",
         "command.py": "import library, sys\ndef main(): print(*sys.argv[1:])",
         "__editable__.orchestra_cluster-1.pth": "",
         "orchestra_cluster-1.dist-info/entry_points.txt": "[console_scripts]\norchestra = command:main",

@@ -28,8 +28,8 @@ sys.exit(code)
 """
 # Imports the code of an agent that runs pods, in a mesh with the kernel's WireGuard.
 _MESH_AGENT = """
-import orchestra.linux.wireguard_kernel, orchestra_agent.main, orchestra_agent.daemon.sites
-import orchestra_agent.network.mesh.node_mesh, orchestra_agent.network.routing.paths.checks
+import orchestra_agent.features.mesh.wireguard.kernel, orchestra_agent.main, orchestra_agent.features.mesh.sites
+import orchestra_agent.features.mesh.node_mesh, orchestra_agent.network.routing.paths.checks
 import orchestra_agent.network.dns.responder, orchestra_agent.network.dns.server, orchestra_agent.pods.worker, uvloop
 """
 _UNUSED_LIBRARIES = {
@@ -91,7 +91,8 @@ async def test_a_new_cluster_imports_only_what_it_uses(tmp_path: Path) -> None:
 
     assert "orchestra.master.tree.services" in master
     assert (
-        master & {*_UNUSED_LIBRARIES, "orchestra.api.etcd", "orchestra.api.rest", "orchestra.client.client"}
+        master
+        & {*_UNUSED_LIBRARIES, "orchestra.features.etcd_api", "orchestra.api.rest", "orchestra.client.client"}
         == set()
     )
     assert count_own(master) <= 915
@@ -119,12 +120,12 @@ def test_creating_an_object_from_flags_needs_no_yaml() -> None:
 
 
 def test_the_rest_api_loads_without_yaml() -> None:
-    assert "yaml" not in loaded_by("import orchestra.api.rest.assembly")
+    assert "yaml" not in loaded_by("import orchestra.master.routes")
 
 
 def test_the_registry_answers_without_an_http_client() -> None:
     """Every image pull asks the cluster registry first."""
-    assert "aiohttp" not in loaded_by("import orchestra.images.registry.routes")
+    assert "aiohttp" not in loaded_by("import orchestra.features.registry.api.routes")
 
 
 def test_a_node_with_plain_pods_loads_no_code_for_probes_or_volume_statistics() -> None:
@@ -141,7 +142,7 @@ def test_a_node_in_a_mesh_loads_nothing_large_that_it_does_not_use() -> None:
     loaded = loaded_by(_MESH_AGENT)
     unused = {
         "cryptography",
-        "orchestra.linux.wireguard_userspace",
+        "orchestra_agent.features.mesh.wireguard.userspace",
         "orchestra.pb.storage_v1_csi_pb2",
     }
     assert loaded & unused == set()

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.features.drbd.hosts import mirror_findings
 from orchestra.hosts.doctor.between_hosts import ExaminedHost
 from orchestra.hosts.doctor.facts import parse_facts
-from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.preflight import installation_findings

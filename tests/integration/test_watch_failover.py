@@ -8,6 +8,7 @@ import pytest
 
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.client import Client
@@ -16,7 +17,6 @@ from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.local import LocalStore
 from orchestra.store.mvcc.commands import Command
 from orchestra.store.mvcc.machine import CommandResult, KvStateMachine
-from orchestra.store.objects import ObjectStore
 from tests.integration.clusters import patient_client
 from tests.waiting import DEADLINE_SECONDS
 

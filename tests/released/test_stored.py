@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.control.controllers.workloads.plans.deployment_revisions import template_hash
 from orchestra.migrations.store.runner import migrate
 from orchestra.objects.generic.templates import template_of
@@ -16,7 +17,6 @@ from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import STORE_FORMAT, format_of
-from orchestra.store.objects.bundled import bundled_definitions
 from orchestra.store.persistence.backup_archive import snapshot_length
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.snapshots import read_chunks

@@ -6,6 +6,8 @@ has to find. If it stops finding one, it reports the comment as unused.
 
 from typing import Any, assert_type
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.contract import Request
 from orchestra.client import Client, CommandResult, ProxyResponse, SyncClient, sync_proxy_request
 from orchestra.control.controllers.framework.contract import ControllerContext, Key
 from orchestra.control.controllers.framework.writes import OwnWrites
@@ -13,8 +15,6 @@ from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, ApiObject, Kind, kind
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.strategies.strategy import Strategy, strategy_of
 from orchestra.pb import apps, core, vpn_v1_pb2
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.contract import Request
 
 
 def kinds(any_kind: Kind, pod: core.Pod, workload: WorkloadObject) -> None:

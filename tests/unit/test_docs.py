@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.cli.command import global_help
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
@@ -94,7 +94,9 @@ def test_pages_that_the_code_names_exist() -> None:
     named = {(source, *reference) for source, text in sources() for reference in page_references(text)}
     assert len(named) > 90
     assert len([anchor for _, _, anchor in named if anchor]) > 8
-    assert "orchestra/objects/findings/volumes.py" in {source for source, _, anchor in named if anchor}
+    assert "orchestra/features/diagnosis/model/volumes.py" in {
+        source for source, _, anchor in named if anchor
+    }
     broken = [
         f"{source}: {page}#{anchor}"
         for source, page, anchor in sorted(named)

@@ -9,6 +9,8 @@ from typing import Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.migrations.node import read_format
+from orchestra_agent.features.drbd import firewall
+from orchestra_agent.features.drbd.status import STATUS_FILE
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.netfilter import nftables
@@ -19,8 +21,6 @@ from orchestra_agent.runtime.launcher import SpawnerFiles, clear_leftovers
 from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.linux.syscalls import is_host_root
 from orchestra_agent.volumes.freezer import LOCK_FILE, thaw_abandoned
-from orchestra_agent.volumes.mirrors import firewall
-from orchestra_agent.volumes.mirrors.drbd_status import STATUS_FILE
 
 # How long containers get to end, before their mirrored volumes are taken away by force.
 _BLOCKED_SECONDS: Final = 5.0
@@ -35,7 +35,7 @@ async def stop_leftovers(data_dir: Path) -> int:
     if data_dir.is_dir():
         read_format(data_dir)
     if any((data_dir / FAULTS_FOLDER).glob("*")):
-        from orchestra_agent.faults.effects import end_faults
+        from orchestra_agent.features.chaos.effects import end_faults
 
         await asyncio.to_thread(end_faults, data_dir)
     # Containers are frozen while their volume is copied. Thaw them if the agent died during a copy.
@@ -43,7 +43,7 @@ async def stop_leftovers(data_dir: Path) -> int:
     stopping = asyncio.create_task(_stop_containers(data_dir))
     try:
         if os.path.exists(STATUS_FILE) and is_host_root():
-            from orchestra_agent.volumes.mirrors.leftovers import take_down_copies
+            from orchestra_agent.features.drbd.leftovers import take_down_copies
 
             # A process whose write to a mirrored volume is blocked cannot end until the volume is taken down.
             await asyncio.wait([stopping], timeout=_BLOCKED_SECONDS)

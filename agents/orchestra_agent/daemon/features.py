@@ -18,23 +18,27 @@ if TYPE_CHECKING:
     from orchestra.pb import core
     from orchestra_agent.daemon.node_views import NodeViews
     from orchestra_agent.daemon.reporter import NodeReporter
-    from orchestra_agent.daemon.sites import SiteSupport
     from orchestra_agent.daemon.updates import UpdateHandler
-    from orchestra_agent.faults.injector import FaultInjector
+    from orchestra_agent.features.chaos.injector import FaultInjector
+    from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner
+    from orchestra_agent.features.component_metrics.ports import ComponentPorts
+    from orchestra_agent.features.compose.docker_socket.sockets import DockerSockets
+    from orchestra_agent.features.drbd.dependencies import MirrorDependencies
+    from orchestra_agent.features.drbd.manager import MirrorManager
+    from orchestra_agent.features.ingress.manager import IngressManager
+    from orchestra_agent.features.mesh.sites import SiteSupport
+    from orchestra_agent.features.published_ports.publisher import PortPublisher
+    from orchestra_agent.features.published_ports.sources import PublisherSources
+    from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
+    from orchestra_agent.features.vpn.gateway import VpnGateway
     from orchestra_agent.masters.identity.node_identity import NodeIdentity
     from orchestra_agent.masters.node_api import NodeApi
     from orchestra_agent.masters.session.long_lease import LongLeaseHolder
     from orchestra_agent.masters.session.master_session import MasterSession
-    from orchestra_agent.network.component_metrics.ports import ComponentPorts
     from orchestra_agent.network.fallback.switch import Fallback
-    from orchestra_agent.network.ingress.manager import IngressManager
     from orchestra_agent.network.node_network import NodeNetwork
     from orchestra_agent.network.pod_network.host_ports import PortReservations
-    from orchestra_agent.network.published_ports.publisher import PortPublisher
-    from orchestra_agent.network.published_ports.sources import PublisherSources
-    from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
     from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
-    from orchestra_agent.network.vpn.gateway import VpnGateway
     from orchestra_agent.node.address import NodeAddress
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.kept_logs.archiver import LogArchiver
@@ -42,14 +46,10 @@ if TYPE_CHECKING:
     from orchestra_agent.runtime.contract import LongLeaseState
     from orchestra_agent.runtime.local import LocalRuntime
     from orchestra_agent.server.autoscaling.reporter import LoadReporter
-    from orchestra_agent.server.docker_socket.sockets import DockerSockets
-    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
     from orchestra_agent.settings import AgentSettings
     from orchestra_agent.volumes.certificates.manager import CertificateManager
     from orchestra_agent.volumes.csi.dependencies import CsiDependencies
     from orchestra_agent.volumes.csi.manager import CsiManager
-    from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
-    from orchestra_agent.volumes.mirrors.manager import MirrorManager
     from orchestra_agent.volumes.persistent_volumes.folder_guard import FolderGuard
 
 # The values of the labels `component` and `k8s-app` by which monitoring stacks select these components.
@@ -64,7 +64,7 @@ def may_ask_for_component_metrics(service: core.Service) -> bool:
 def component_metrics(
     network: NodeNetwork, address: NodeAddress, ports: PortReservations
 ) -> Factory[ComponentPorts]:
-    from orchestra_agent.network.component_metrics.ports import ComponentPorts
+    from orchestra_agent.features.component_metrics.ports import ComponentPorts
 
     def listening_address(port: int) -> str:
         return "" if ports.has_tcp_host_port(port) else address.value
@@ -92,8 +92,8 @@ def node_views(
 def docker_sockets(
     context: WorkerContext, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
 ) -> Factory[DockerSockets]:
-    from orchestra_agent.server.docker_socket.feeds import Master
-    from orchestra_agent.server.docker_socket.sockets import DockerSockets
+    from orchestra_agent.features.compose.docker_socket.feeds import Master
+    from orchestra_agent.features.compose.docker_socket.sockets import DockerSockets
 
     def master() -> Master | None:
         return Master(session.registration.master, identity.tls) if session.connected else None
@@ -111,7 +111,7 @@ def ingress(
     updates: UpdateHandler,
     reporter: NodeReporter,
 ) -> Factory[IngressManager]:
-    from orchestra_agent.network.ingress.manager import IngressManager
+    from orchestra_agent.features.ingress.manager import IngressManager
 
     return lambda: IngressManager(
         context,
@@ -134,7 +134,7 @@ def kept_logs(context: WorkerContext, session: MasterSession) -> Factory[LogArch
 def faults(
     settings: AgentSettings, runtime: LocalRuntime, identity: NodeIdentity, session: MasterSession
 ) -> Factory[FaultInjector]:
-    from orchestra_agent.faults.injector import Contact, FaultInjector
+    from orchestra_agent.features.chaos.injector import Contact, FaultInjector
 
     def contact() -> Contact:
         registration = session.registration
@@ -188,7 +188,7 @@ def folder_guard(context: WorkerContext, session: MasterSession) -> Factory[Fold
 
 
 def mirrors(dependencies: MirrorDependencies) -> Factory[MirrorManager]:
-    from orchestra_agent.volumes.mirrors.manager import MirrorManager
+    from orchestra_agent.features.drbd.manager import MirrorManager
 
     return partial(MirrorManager, dependencies)
 
@@ -200,13 +200,13 @@ def pod_certificates(node: str, api: NodeApi, identity: NodeIdentity) -> Factory
 
 
 def published_ports(sources: PublisherSources, taken_ports: bytes) -> Factory[PortPublisher]:
-    from orchestra_agent.network.published_ports.publisher import PortPublisher
+    from orchestra_agent.features.published_ports.publisher import PortPublisher
 
     return partial(PortPublisher, sources, taken_ports)
 
 
 def sites(settings: AgentSettings, session: MasterSession, network: NodeNetwork) -> Factory[SiteSupport]:
-    from orchestra_agent.daemon.sites import SiteSupport
+    from orchestra_agent.features.mesh.sites import SiteSupport
 
     return lambda: SiteSupport(settings.name, session, network, settings.data_dir / "kept", boot_id())
 
@@ -214,14 +214,14 @@ def sites(settings: AgentSettings, session: MasterSession, network: NodeNetwork)
 def traffic_probes(
     node: str, network: NodeNetwork, fallback: Fallback, proxy: NodePortProxy
 ) -> Factory[ProbeRunner]:
-    from orchestra_agent.server.traffic_probes.dialing import ServiceDialer
-    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
+    from orchestra_agent.features.chaos.traffic_probes.dialing import ServiceDialer
+    from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner
 
     return partial(ProbeRunner, ServiceDialer(node, network, fallback, proxy).connect)
 
 
 def vpn(settings: AgentSettings, network: NodeNetwork, synced: asyncio.Event) -> Factory[VpnGateway]:
-    from orchestra_agent.network.vpn.gateway import VpnGateway
+    from orchestra_agent.features.vpn.gateway import VpnGateway
 
     return partial(VpnGateway, settings, network, synced)
 

@@ -26,6 +26,10 @@ from orchestra_agent.daemon.node_status import NodeStatus
 from orchestra_agent.daemon.persistence import Persistence
 from orchestra_agent.daemon.reporter import NodeReporter
 from orchestra_agent.daemon.updates import UpdateHandler
+from orchestra_agent.features.drbd.dependencies import MirrorDependencies
+from orchestra_agent.features.drbd.support import MirrorSupport
+from orchestra_agent.features.published_ports.sources import PublisherSources
+from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.images.in_cluster import ClusterImages
 from orchestra_agent.masters.identity.node_identity import NodeIdentity
 from orchestra_agent.masters.node_api import NodeApi
@@ -34,15 +38,12 @@ from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.network.fallback.switch import Fallback
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork
 from orchestra_agent.network.pod_network.host_ports import HostPortKey, PortReservations
-from orchestra_agent.network.published_ports.sources import PublisherSources
-from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.proxy import NodePortProxy
 from orchestra_agent.node import facts, memory
 from orchestra_agent.node.address import LOOPBACK, NodeAddress
 from orchestra_agent.node.disk_health.monitor import DiskMonitor
 from orchestra_agent.node.kubelet_root import KubeletRoot
-from orchestra_agent.node.mirror_support import MirrorSupport
 from orchestra_agent.node.reboots import Rebooter
 from orchestra_agent.plugins.discovery import NodePlugins
 from orchestra_agent.plugins.node_devices import NodeDevices
@@ -65,7 +66,6 @@ from orchestra_agent.server.streams.dispatcher import StreamServer
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.csi.dependencies import RECORDS_FOLDER, CsiDependencies
 from orchestra_agent.volumes.kubelet_views import KubeletViews
-from orchestra_agent.volumes.mirrors.dependencies import MirrorDependencies
 from orchestra_agent.volumes.persistent_volumes.disk_meter import DiskMeter
 from orchestra_agent.volumes.persistent_volumes.folders import DiskFolders
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes
@@ -377,7 +377,7 @@ class AgentParts:
         rules = self.network.pods.rules
         # The next update of the rules needs the holder, so it cannot be loaded in the background.
         if rules.holder is None and catalog.scales_to_zero(key):
-            from orchestra_agent.network.scale_to_zero.packet_holder import PacketHolder
+            from orchestra_agent.features.scale_to_zero.packet_holder import PacketHolder
 
             rules.holder = PacketHolder(self.waker, catalog, rules, partial(self.reporter.record, None))
 

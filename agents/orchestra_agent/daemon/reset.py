@@ -14,8 +14,8 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.migrations.node import format_file, read_format
 from orchestra.objects.volumes import VOLUMES_FOLDER, home_of, node_of
-from orchestra.objects.volumes.mirror_readiness import claim_text, has_only_current_copy, mirrored_volumes
-from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
+from orchestra.objects.volumes.drbd import MIRROR_FOLDER
+from orchestra.objects.volumes.drbd_readiness import claim_text, has_only_current_copy, mirrored_volumes
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames

@@ -28,9 +28,9 @@ from orchestra_agent.volumes.kubelet_views import kubelet_paths
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 
 if TYPE_CHECKING:
+    from orchestra_agent.features.drbd.manager import MirrorManager
     from orchestra_agent.pods.worker import PodWorker
     from orchestra_agent.volumes.csi.manager import CsiManager
-    from orchestra_agent.volumes.mirrors.manager import MirrorManager
 
 log = get_logger("agent")
 

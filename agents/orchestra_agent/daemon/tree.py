@@ -146,7 +146,7 @@ async def _remove_abandoned_restores(parts: AgentParts) -> None:
     while True:
         await asyncio.sleep(_RESTORES_CHECK_SECONDS)
         if (data_dir / RESTORES_FOLDER).exists():
-            from orchestra_agent.volumes.persistent_volumes.unfinished_restores import remove_abandoned
+            from orchestra_agent.features.backups.unfinished_restores import remove_abandoned
 
             await asyncio.to_thread(remove_abandoned, data_dir, time.time())
 

@@ -9,11 +9,11 @@ from orchestra.aio.waiting import in_thread
 from orchestra.base.log import get_logger
 from orchestra.linux.ip import IpNetwork
 from orchestra.objects.pods.network import NO_RANGE
+from orchestra_agent.features.mesh.membership import MeshMembership
 from orchestra_agent.network import devices, prerequisites
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.netfilter.kernel_services import has_tables
 from orchestra_agent.network.pod_network.links import PodLinks
 from orchestra_agent.network.routing.firewall import FirewallMonitor

@@ -20,16 +20,16 @@ from orchestra.base.log import get_logger
 from orchestra.objects.pods.network import HOST, PODS, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
+from orchestra_agent.features.mesh.context import MeshContext
+from orchestra_agent.features.mesh.membership import MeshMembership
 from orchestra_agent.network import condition, prerequisites
 from orchestra_agent.network.addressing.layout import KernelNames, NetworkLayout
 from orchestra_agent.network.addressing.topology import Topology
 from orchestra_agent.network.fallback.switch import Fallback
+from orchestra_agent.network.health_checks.health_ports import HealthPorts
+from orchestra_agent.network.health_checks.health_state import ServiceHealth
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.layout_setup import LayoutSetup
-from orchestra_agent.network.load_balancer.health_ports import HealthPorts
-from orchestra_agent.network.load_balancer.health_state import ServiceHealth
-from orchestra_agent.network.mesh.context import MeshContext
-from orchestra_agent.network.mesh.membership import MeshMembership
 from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.shadowed_ports import ShadowedPortReporter
 from orchestra_agent.network.node_exposure import NodeExposure

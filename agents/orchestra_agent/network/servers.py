@@ -28,8 +28,8 @@ from orchestra_agent.runtime.local import LocalRuntime
 from orchestra_agent.runtime.spawner.server import dns_sockets
 
 if TYPE_CHECKING:
+    from orchestra_agent.features.load_balancers.announcer import Announcer
     from orchestra_agent.network.dns.server import DnsServer, QueryObserver
-    from orchestra_agent.network.load_balancer.announcer import Announcer
 
 # After the agent starts, DNS queries wait up to this long for the leader to send the Services. Until then the
 # agent knows only the Services that it saved to disk, and might wrongly answer NXDOMAIN for a newer one. The
@@ -151,7 +151,7 @@ class NetworkServers:
         """Returns the addresses and ports that the nftables rules translate to the DNS server."""
         vpn_addresses = {}
         if self._vpn_cidr is not None:
-            from orchestra.objects.network.wireguard import vpn
+            from orchestra.objects.network import vpn
 
             version = layout.families[0].version
             address = vpn.gateway_address(self._vpn_cidr, version)
@@ -221,7 +221,7 @@ class NetworkServers:
 
     async def _serve_load_balancers(self) -> None:
         await self._has_load_balancer.wait()
-        from orchestra_agent.network.load_balancer.announcer import Announcer
+        from orchestra_agent.features.load_balancers.announcer import Announcer
 
         if self._announcer is None:
             self._announcer = Announcer(

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
 from orchestra.aio.rpc.contract import Channel
-from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.native.channel import Http2Channel
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor import ServiceDescriptor

@@ -25,7 +25,7 @@ from orchestra_agent.runtime.contract import Runtime
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
-from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
 from orchestra_agent.volumes.tokens.node_tokens import NodeTokens
 
 if TYPE_CHECKING:

@@ -12,12 +12,12 @@ from orchestra.objects.pods.references import needs_folder_records
 from orchestra.objects.volumes.folder_uses import uses_of
 from orchestra.objects.volumes.host_paths import IS_HALF_RESTORED
 from orchestra.pb import core
-from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import VolumeFailure
 from orchestra_agent.volumes.files.blocking import BlockingCalls
 from orchestra_agent.volumes.mounts import is_persistent, volume_root
 from orchestra_agent.volumes.persistent_volumes import host_folders
+from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.persistent_volumes.folder_places import half_restored_folder
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
 from orchestra_agent.volumes.persistent_volumes.pod_claims import VolumeAccess

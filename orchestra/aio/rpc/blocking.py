@@ -123,7 +123,7 @@ class BlockingChannel:
     def _start_tls(self, tls: "Tls") -> None:
         import ssl
 
-        from orchestra.aio.rpc.http2.certificates import cause_of, client_context
+        from orchestra.aio.rpc.native.certificates import cause_of, client_context
 
         with self._socket as plain:
             plain.settimeout(self._read_timeout_seconds)

@@ -33,7 +33,7 @@ def new_channel(
         or _needs_system_resolver(target)
         or _needs_local_socket(tls)
     ):
-        from orchestra.aio.rpc.http2.channel import Http2Channel
+        from orchestra.aio.rpc.native.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=request_bytes_max, tls=tls)
     from orchestra.aio.rpc.grpcio.channel import GrpcioChannel
@@ -73,7 +73,7 @@ def new_server(
     Raises: UsageError.
     """
     if _uses_own_engine() or needs_origin:
-        from orchestra.aio.rpc.http2.server import Http2Server
+        from orchestra.aio.rpc.native.server import Http2Server
 
         return Http2Server(
             methods,

@@ -166,7 +166,7 @@ class RpcServer:
 
     async def serve_on(self, listener: socket.socket) -> None:
         """Starts to serve on a listening socket, which `stop` closes. Raises: OSError."""
-        from orchestra.aio.rpc.http2.server import Http2Server
+        from orchestra.aio.rpc.native.server import Http2Server
 
         self._add_health_and_reflection()
         # `needs_origin` selects our own engine. grpcio cannot take over a socket.

@@ -10,11 +10,11 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.supervisor import ActorStatus
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, BadRequest, NotFound, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("api")
 

@@ -41,8 +41,8 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.store.kv.election import Leader
 
 if TYPE_CHECKING:
-    from orchestra.api.requests.docker_socket.queries import ContainerQueries
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.features.compose.api.docker_socket.queries import ContainerQueries
 
 log = get_logger("agents")
 
@@ -227,7 +227,7 @@ class AgentsService(LeaderService["AgentHub"]):
         self, hub: "AgentHub", request: agent.AddressHandover
     ) -> agent.AddressHandoverVerdict:
         """Tells a node whether a new pod may take over the addresses of the pod that it replaces."""
-        from orchestra.control.agents.address_handover import hand_over
+        from orchestra.features.compose.control.address_handover import hand_over
 
         return agent.AddressHandoverVerdict(refusal=await hand_over(hub, request))
 

@@ -18,13 +18,13 @@ from orchestra.api.grpc.actor_trees import ActorTrees
 from orchestra.api.grpc.agent_service import AgentsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import NotSupported
 from orchestra.objects import kinds
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.kv.election import Leader
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.aio.loop_monitor import LoopMonitor
@@ -130,15 +130,15 @@ class ClusterService:
         self, request: api.CheckExtensionsRequest, context: Context
     ) -> api.CheckExtensionsResponse:
         """Probes the webhooks and APIServices, and returns those that do not work."""
-        await import_in_thread("orchestra.api.requests.extension_checks")
-        from orchestra.api.requests.extension_checks import ExtensionChecks
+        await import_in_thread("orchestra.features.diagnosis.api.extension_checks")
+        from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
 
         return api.CheckExtensionsResponse(faults=await ExtensionChecks(self._objects).faults())
 
     async def HomeRoot(self, request: api.HomeRootRequest, context: Context) -> api.HomeRootResponse:
         """Returns the root certificate of Orchestra's own CA for Ingresses (the "home" CA)."""
-        await import_in_thread("orchestra.control.edge.certificates.ca_secrets")
-        from orchestra.control.edge.certificates.ca_secrets import home_authority
+        await import_in_thread("orchestra.features.ingress.control.certificates.ca_secrets")
+        from orchestra.features.ingress.control.certificates.ca_secrets import home_authority
 
         # `home_authority` creates the CA's Secret if it is missing. That is the master's own write, so it
         # uses a store without the admission plugins that check the API caller.

@@ -16,6 +16,9 @@ from google.protobuf.struct_pb2 import Value
 
 from orchestra.api.grpc import wire
 from orchestra.api.grpc.representation import ObjectRepresentation
+from orchestra.apiserver import ObjectEvent, ObjectStore, WriteOptions
+from orchestra.apiserver.admission.contract import run_in_thread_if_long
+from orchestra.apiserver.verbs.patching import parse_patch
 from orchestra.base import large_json
 from orchestra.base.errors import BadRequest, NotFound, invalid, too_many_values
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
@@ -30,9 +33,6 @@ from orchestra.objects.syntax.json_values import load_json
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import custom
 from orchestra.security.access.calls import CALLER
-from orchestra.store.objects import ObjectEvent, ObjectStore, WriteOptions
-from orchestra.store.objects.admission.contract import run_in_thread_if_long
-from orchestra.store.objects.verbs.patching import parse_patch
 
 # The limits of content that is sent as a Struct. Protobuf's parsers refuse more than 100 levels of nested
 # messages, and each level of a Struct takes three.

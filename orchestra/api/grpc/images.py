@@ -13,12 +13,12 @@ from orchestra.api.requests.forwarding import Forwarding
 from orchestra.api.requests.leader_service import LeaderService, on_leader, streams_on_leader
 from orchestra.api.requests.objects import list_bounded_page
 from orchestra.api.requests.pod_streams import open_stream
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import images_v1_pb2 as pb
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub

@@ -31,6 +31,9 @@ from orchestra.api.requests.objects import (
     redact_unless_readable,
 )
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, page_of
+from orchestra.apiserver import ObjectBatch, ObjectStore
+from orchestra.apiserver.encoding import with_expanded_fields
+from orchestra.apiserver.verbs.patching import parse_patch
 from orchestra.base.errors import BadRequest
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.objects.envelopes import envelope
@@ -38,9 +41,6 @@ from orchestra.objects.kinds import POD, ApiObject, Kind, wrap
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import autoscaling, meta, policy
-from orchestra.store.objects import ObjectBatch, ObjectStore
-from orchestra.store.objects.encoding import with_expanded_fields
-from orchestra.store.objects.verbs.patching import parse_patch
 
 # The size limit of a list page for Orchestra's own client. It is large because a user's script might ignore
 # the continue token. Other clients get PAGE_BYTES_MAX, which fits gRPC's default limit for a response.

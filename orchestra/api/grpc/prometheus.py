@@ -12,8 +12,10 @@ from orchestra.aio.prometheus import Metrics, add_build_info
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.grpc.cluster_info import MasterInfo
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import DeadlineExceeded
 from orchestra.control.agents.hub import AgentHub
+from orchestra.informers import Informers
 from orchestra.objects.aggregation import available_condition, is_aggregated
 from orchestra.objects.kinds import (
     API_SERVICE,
@@ -28,11 +30,9 @@ from orchestra.objects.kinds import (
 from orchestra.objects.pods.phases import PHASES
 from orchestra.objects.volumes import is_marked_for_erasure, is_mirrored
 from orchestra.pb import storage
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
 
 # Above this many pods, the per-pod time series are omitted. Each pod has about six, so a scrape of 150,000
 # pods would be 100 MB.
@@ -188,8 +188,8 @@ async def _add_object_states(metrics: Metrics, informers: Informers, revision: i
 
 
 def _add_mirrored_volume(metrics: Metrics, volume: "storage.PersistentVolume") -> None:
-    from orchestra.objects.volumes.mirror_readiness import record_of
-    from orchestra.objects.volumes.mirrors import why_not_redundant
+    from orchestra.objects.volumes.drbd import why_not_redundant
+    from orchestra.objects.volumes.drbd_readiness import record_of
 
     claim = volume.spec.claimRef
     labels = {

@@ -12,6 +12,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc import wire
+from orchestra.apiserver import ObjectEvent, WriteOptions
+from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import BadRequest, invalid
 from orchestra.objects.envelopes import envelope
 from orchestra.objects.generic.defaults import with_defaults
@@ -32,8 +34,6 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER
-from orchestra.store.objects import ObjectEvent, WriteOptions
-from orchestra.store.objects.encoding import with_expanded_fields
 
 _MANAGER_CHARS_MAX: Final = 128
 _PLANNED_KINDS: Final = (NAMESPACE, SERVICE_ACCOUNT, PRIORITY_CLASS, RUNTIME_CLASS, ROLE, CLUSTER_ROLE)

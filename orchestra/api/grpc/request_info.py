@@ -16,6 +16,8 @@ from typing import Any, Final
 
 from orchestra.api.grpc.representation import ObjectRepresentation
 from orchestra.api.requests.rights import object_attributes, selection_attributes
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.verbs.writer import namespaced_name
 from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.generic.lifecycle import NAMESPACE_DEFAULT
 from orchestra.objects.kinds import Kind, kind_named, kind_numbered, kind_of, unwrap
@@ -25,8 +27,6 @@ from orchestra.objects.kinds.served import served_named
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, AccessRule
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.verbs.writer import namespaced_name
 
 # Names from a request are cut to this length before they are looked up or quoted in an error.
 _NAME_CHARS_MAX: Final = 400

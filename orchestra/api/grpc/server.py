@@ -16,41 +16,46 @@ from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, USER_KEEPALIVE, Keepaliv
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.aio.rpc.web import HttpHandler
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.backup_ledger import BACKUP_LEDGER, RECOVERY, BackupLedgerService, RecoveryService
-from orchestra.api.grpc.backups import BACKUPS, BackupsService
 from orchestra.api.grpc.cluster_info import ClusterService, MasterInfo
-from orchestra.api.grpc.faults import FAULT_HOLDERS, FAULTS, FaultsService
 from orchestra.api.grpc.images import IMAGES, ImagesService
 from orchestra.api.grpc.leader_watch import WaitForLeaderChange
 from orchestra.api.grpc.logs import LogsService
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.objects import ObjectsService
-from orchestra.api.grpc.sites import SITES, SitesService
 from orchestra.api.grpc.streams import StreamsService
-from orchestra.api.grpc.vpn import VPN, VpnService
-from orchestra.api.requests.drains import DRAINS, DrainsService
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.api.requests.insight import INSIGHT, Insight
 from orchestra.api.requests.message_limits import with_value_limit
 from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.usage import MetricsService
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import api_error
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
-from orchestra.images.registry.service import RegistryService
+from orchestra.features.backups.api.ledger import (
+    BACKUP_LEDGER,
+    RECOVERY,
+    BackupLedgerService,
+    RecoveryService,
+)
+from orchestra.features.backups.api.service import BACKUPS, BackupsService
+from orchestra.features.chaos.api import FAULT_HOLDERS, FAULTS, FaultsService
+from orchestra.features.diagnosis.api.service import INSIGHT, Insight
+from orchestra.features.maintenance.api import DRAINS, DrainsService
+from orchestra.features.mesh.api import SITES, SitesService
+from orchestra.features.registry.api.service import RegistryService
+from orchestra.features.vpn.api import VPN, VpnService
+from orchestra.informers import Informers
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import Leader
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import api_error
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.api.requests.docker_socket.queries import ContainerQueries
     from orchestra.control.agents.hub import AgentHub
+    from orchestra.features.compose.api.docker_socket.queries import ContainerQueries
     from orchestra.security.access.filters.gate import Gate
 
 
@@ -162,8 +167,8 @@ class ApiServer:
 
         async def load() -> "ContainerQueries":
             nonlocal queries
-            await import_in_thread("orchestra.api.requests.docker_socket.queries")
-            from orchestra.api.requests.docker_socket.queries import ContainerQueries
+            await import_in_thread("orchestra.features.compose.api.docker_socket.queries")
+            from orchestra.features.compose.api.docker_socket.queries import ContainerQueries
 
             queries = queries or ContainerQueries(gate, self.pod_streams)
             return queries

@@ -12,11 +12,11 @@ from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import with_encoded_requests
 from orchestra.api.requests.connect_admission import review_stream
 from orchestra.api.requests.pod_streams import PodStreams, right_to_open
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest
 from orchestra.pb import PARSE_ERRORS
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
-from orchestra.store.objects import ObjectStore
 
 
 class StreamsService:

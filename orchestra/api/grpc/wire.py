@@ -12,12 +12,12 @@ from typing import Final
 
 from google.protobuf.message import Message
 
+from orchestra.apiserver import ObjectEvent
 from orchestra.base.varint import varint
 from orchestra.objects.envelopes import tag_of
 from orchestra.objects.kinds import Kind
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import meta
-from orchestra.store.objects import ObjectEvent
 
 # Field 1, length-delimited: ListResponse.items, WatchResponse.events, {Apply,Delete}Response.object.
 _FIELD_1_TAG: Final = b"\x0a"

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import unquote
 
+from orchestra.apiserver import ObjectStore, WriteOptions
+from orchestra.apiserver.admission.attributes import ObjectType
 from orchestra.objects.kinds import BY_PLURAL, POD
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
-from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.admission.attributes import ObjectType
 
 _OPTIONS_KIND_SUFFIXES: Final = {
     "exec": "ExecOptions",

@@ -13,6 +13,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.api.requests.paging import ITEM_OVERHEAD_BYTES
+from orchestra.apiserver import ObjectStore, ObjectWatch
+from orchestra.apiserver.lists.continue_tokens import revision_in
+from orchestra.apiserver.lists.lister import EncodedPage
 from orchestra.base.errors import BadRequest, Expired, TooManyRequests
 from orchestra.objects.field_selectors import FieldSelector, parse_field_selector
 from orchestra.objects.kinds import LEASE, NAMESPACE, SECRET, Kind, ObjectT
@@ -22,13 +25,10 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
 from orchestra.store.kv.contract import Store
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore, ObjectWatch
-from orchestra.store.objects.lists.continue_tokens import revision_in
-from orchestra.store.objects.lists.lister import EncodedPage
 
 if TYPE_CHECKING:
-    from orchestra.store.objects.node_leases.reader import LeaseReader
-    from orchestra.store.objects.node_leases.watch import LeaseWatch
+    from orchestra.apiserver.node_leases.reader import LeaseReader
+    from orchestra.apiserver.node_leases.watch import LeaseWatch
 
 # A watch that a client has opened.
 ClientWatch: TypeAlias = "ObjectWatch | LeaseWatch"
@@ -66,7 +66,7 @@ def reader_for(objects: ObjectStore, kind: Kind, namespace: str) -> "ObjectStore
     """Returns the object with which to get and list a kind for a client."""
     if not _has_node_leases(kind, namespace, None):
         return objects
-    from orchestra.store.objects.node_leases.reader import LeaseReader
+    from orchestra.apiserver.node_leases.reader import LeaseReader
 
     return LeaseReader(objects)
 
@@ -214,7 +214,7 @@ class Watches:
         stored = self._objects.watch(kind, namespace, **selection)
         watch: ClientWatch = stored
         if _has_node_leases(kind, namespace, selection.get("fields")):
-            from orchestra.store.objects.node_leases.watch import LeaseWatch
+            from orchestra.apiserver.node_leases.watch import LeaseWatch
 
             watch = LeaseWatch(
                 self._objects, stored, namespace, selection.get("labels"), selection.get("fields")

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import Context
 from orchestra.api.requests.forwarding import Forwarding
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.network.proxy_targets import parse_target
@@ -33,7 +34,6 @@ from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub

@@ -5,9 +5,13 @@ import secrets
 from collections.abc import Sequence
 from typing import Final
 
+from orchestra.apiserver import ObjectStore, authors
+from orchestra.apiserver.admission.attributes import ObjectType
+from orchestra.apiserver.options import DEFAULT_OPTIONS, WriteOptions
 from orchestra.base.errors import BadRequest, Forbidden, NotFound
 from orchestra.base.uuids import uuid4_of
 from orchestra.control.agents.delivery.pod_token import PodTokenSigner, no_token
+from orchestra.informers import Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     CSI_DRIVER,
@@ -28,10 +32,6 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes
 from orchestra.security.pki.service_account_tokens import DEFAULT_AUDIENCES, Claims, sign
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.admission.attributes import ObjectType
-from orchestra.store.objects.options import DEFAULT_OPTIONS, WriteOptions
 
 TOKEN_SECONDS_MAX: Final = 1 << 32
 # The lifetime of a token that is mounted in a pod. As in Kubernetes, the token in the file is replaced long

@@ -13,6 +13,7 @@ from orchestra.api.requests.leader_service import LeaderService, on_leader
 from orchestra.api.requests.objects import list_bounded_page, parse_selectors
 from orchestra.api.requests.paging import PAGE_BYTES_MAX, wants_pages
 from orchestra.api.requests.pod_streams import session_of_node
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Unavailable
 from orchestra.base.steps import batches
 from orchestra.objects.kinds import NODE, POD, Kind, ObjectT
@@ -20,7 +21,6 @@ from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub

@@ -19,10 +19,10 @@ from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import no_such_path
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.plugins.namespaces import PERMANENT_NAMESPACES
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NAMESPACE
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.plugins.namespaces import PERMANENT_NAMESPACES
 
 PROBES: Final = ("healthz", "livez", "readyz")
 

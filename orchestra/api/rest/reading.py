@@ -16,11 +16,11 @@ from orchestra.api.requests.objects import (
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.rendering import ObjectRenderer
 from orchestra.api.rest.status import invalid_options
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.field_selectors import FieldSelector, NameRangeRequirement, parse_field_selector
 from orchestra.objects.selectable_fields import check_selectable
 from orchestra.pb import meta
-from orchestra.store.objects import ObjectStore
 
 # The values of the parameter resourceVersionMatch.
 NOT_OLDER_THAN: Final = "NotOlderThan"

@@ -23,6 +23,8 @@ from orchestra.api.rest.formats import (
     ResponseFormat,
 )
 from orchestra.api.rest.terraform import without_hidden_annotations
+from orchestra.apiserver.encoding import with_expanded_fields
+from orchestra.apiserver.lists.lister import max_encoded_length
 from orchestra.base import large_json
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
@@ -32,8 +34,6 @@ from orchestra.objects.generic.table import column_definitions, rows
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import meta
-from orchestra.store.objects.encoding import with_expanded_fields
-from orchestra.store.objects.lists.lister import max_encoded_length
 
 if TYPE_CHECKING:
     from orchestra.objects.custom import CustomVersion

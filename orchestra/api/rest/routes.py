@@ -16,12 +16,12 @@ from orchestra.api.rest.calls import Handler, RestCall, RestRoute
 from orchestra.api.rest.reading import ReadHandlers
 from orchestra.api.rest.watching import WatchHandler
 from orchestra.api.rest.writing import WriteHandlers
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, Invalid
 from orchestra.objects.kinds import NAMESPACE, POD, Kind
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.strategies.strategy import strategy_of
 from orchestra.pb import autoscaling, core, policy
-from orchestra.store.objects import ObjectStore
 
 
 class NonResourceRoute(NamedTuple):

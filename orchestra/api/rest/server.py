@@ -25,6 +25,7 @@ from orchestra.api.rest.request_info import RequestTarget, parse_target
 from orchestra.api.rest.request_metrics import RequestMetrics
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import NotAcceptable, failure_status, no_such_path
+from orchestra.apiserver.guarded_store import api_error
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -46,7 +47,6 @@ from orchestra.security.auth.flows.flow_schemas import FlowClass
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.objects.guarded_store import api_error
 
 log = get_logger("rest")
 

@@ -21,6 +21,7 @@ from orchestra.api.requests.tokens import (
 from orchestra.api.rest.calls import RestCall, RestRoute
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.writing import is_dry_run, parse_write_options
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, Conflict, NotFound, NotSupported, Violation, invalid
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import TOKEN_SECONDS, TOKEN_SECONDS_MIN, account_of
@@ -29,7 +30,6 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import ISSUER_PATHS, KEY_SET_PATH
 from orchestra.security.pki.service_account_tokens import issuer_configuration, key_set
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.pb import core

@@ -23,11 +23,11 @@ from orchestra.api.rest.formats import PROTOBUF, STATUS, TABLE, YAML, ResponseFo
 from orchestra.api.rest.reading import NOT_OLDER_THAN, forbidden_option, selector_arguments
 from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES, ObjectRenderer
 from orchestra.api.rest.status import NotAcceptable, failure_status, invalid_options
+from orchestra.apiserver import ObjectBatch, ObjectEvent
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Expired, Unavailable
 from orchestra.base.offloading import estimate_work_bytes
 from orchestra.security.access.filters.web_context import TOKEN_PROTOCOL
-from orchestra.store.objects import ObjectBatch, ObjectEvent
 
 # How often a watch asks the store to report the revision that it has reached, in order to send a bookmark.
 BOOKMARK_SECONDS: Final = 60.0

@@ -18,7 +18,7 @@ from orchestra.cli.session import Session
 if TYPE_CHECKING:
     from orchestra.aio.actor import Factory
     from orchestra.master.parts import MasterParts
-    from orchestra_agent.faults.injector import FaultInjector
+    from orchestra_agent.features.chaos.injector import FaultInjector
 
 # The exit code after --follow-address has stopped the master: EX_TEMPFAIL of sysexits.h. It is not 0, so that
 # a service manager that restarts only after failures starts the master again too.
@@ -66,7 +66,7 @@ def run_master_command(session: Session) -> int:
 def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:
     """Lets a master be the target of faults. That takes code of the agent, which `master` may not import."""
     from orchestra.aio.actor import OnDemand
-    from orchestra.aio.rpc.http2.sockets import Dialling
+    from orchestra.aio.rpc.native.sockets import Dialling
     from orchestra.base.addresses import host_and_port, host_port, is_loopback
 
     settings = parts.live.value
@@ -75,7 +75,7 @@ def _accept_faults(parts: "MasterParts", *, with_parent: bool) -> None:
         Dialling.loopback_source = host_and_port(settings.peer_listen)[0]
 
     def load() -> "Factory[FaultInjector]":
-        from orchestra_agent.faults.injector import Contact, FaultInjector
+        from orchestra_agent.features.chaos.injector import Contact, FaultInjector
 
         def contact() -> Contact:
             port = parts.port or host_and_port(settings.listen)[1]

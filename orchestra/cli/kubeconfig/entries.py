@@ -26,7 +26,7 @@ import zlib
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from orchestra.aio.rpc.http2.sockets import dial
+from orchestra.aio.rpc.native.sockets import dial
 from orchestra.base.addresses import CLUSTER_TLS_NAME, host_and_port, is_loopback
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.portability import IS_WINDOWS, socket_error_message

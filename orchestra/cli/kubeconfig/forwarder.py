@@ -145,7 +145,7 @@ class _Tls:
 
     def __init__(self, certificate: str, key: str) -> None:
         from orchestra.aio.rpc.contract import Tls
-        from orchestra.aio.rpc.http2.certificates import server_context
+        from orchestra.aio.rpc.native.certificates import server_context
 
         context = server_context(Tls(certificate=certificate.encode(), key=key.encode()))
         context.set_alpn_protocols(["http/1.1"])

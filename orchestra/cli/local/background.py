@@ -20,7 +20,7 @@ from orchestra.cli.invocation import report_error
 from orchestra.cli.local.cluster_flags import ClusterFlags, create_cluster
 from orchestra.cli.local.progress import ProgressPrinter
 from orchestra.cli.local.supervising import record_cluster, run_and_report, supervise
-from orchestra.hosts.local.haproxy_provider import HAProxyProvider
+from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
 
 
 async def _run(data_dir: Path, verbosity: int, flags: ClusterFlags, stop: asyncio.Event) -> int:

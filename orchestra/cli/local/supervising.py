@@ -11,8 +11,8 @@ from orchestra.base.errors import OrchestraError, Reported
 from orchestra.base.log import get_logger
 from orchestra.cli.kubeconfig.locations import paths_with_orchestra_entries
 from orchestra.cli.local.progress import ProgressPrinter
+from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from orchestra.hosts.local.records import (
     STATE_DIR_VARIABLE,
     ClusterRecord,

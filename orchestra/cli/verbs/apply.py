@@ -38,7 +38,7 @@ async def _apply(session: Session) -> int:
         try:
             return await _apply_manifests(session)
         except ComposeFileGiven as given:
-            from orchestra.cli.compose.file_verbs import apply_project
+            from orchestra.features.compose.commands.file_verbs import apply_project
 
             return await apply_project(session, given)
     from orchestra.cli.charts import install_chart, read_chart, release_objects

@@ -14,7 +14,7 @@ from orchestra.cli.printing.names import object_name
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import filenames, find
 from orchestra.cli.session import Session
-from orchestra.cli.verbs import certificate_dns, https_certificates
+from orchestra.features.ingress.commands import certificate_dns, https_certificates
 from orchestra.objects.kinds import CERTIFICATE_SIGNING_REQUEST, ApiObject
 from orchestra.objects.strategies.certificate_signing_request import (
     APPROVED,

@@ -187,7 +187,7 @@ async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
     if command.name == "completion":
         return [name for name in SCRIPTS if name.startswith(current)]
     if command.name.startswith("compose "):
-        from orchestra.cli.compose.projects import service_names
+        from orchestra.features.compose.commands.projects import service_names
 
         is_service_given = command.takes_command and parsed.arguments
         return (

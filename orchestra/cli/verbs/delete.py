@@ -75,7 +75,7 @@ async def _delete(session: Session) -> int:
     try:
         found = await find(session, with_unreadable=True, custom=True)
     except ComposeFileGiven as given:
-        from orchestra.cli.compose.file_verbs import delete_project
+        from orchestra.features.compose.commands.file_verbs import delete_project
 
         return await delete_project(session, given, grace_period)
     if options.ignore_not_found or options.all:
@@ -140,7 +140,7 @@ async def _delete(session: Session) -> int:
 def _warn_about_nodes(session: Session, objects: Iterable[ApiObject]) -> None:
     for obj in objects:
         if isinstance(obj, core.Node):
-            from orchestra.objects.findings.cluster import deletion_warning
+            from orchestra.features.diagnosis.model.cluster import deletion_warning
 
             if warning := deletion_warning(obj):
                 session.warn(f"Warning: {warning}")

@@ -81,7 +81,7 @@ async def _scheduling_hint(session: Session, obj: ApiObject) -> list[str]:
     may_be_unscheduled = not cast("core.Pod", obj).spec.nodeName if kind is POD else kind in _WORKLOADS
     if not may_be_unscheduled:
         return []
-    from orchestra.cli.why import hints
+    from orchestra.features.diagnosis.commands.explanations import hints
 
     if not await hints.unschedulable_pods(session, obj):
         return []

@@ -114,7 +114,7 @@ async def _compare(session: Session) -> int:
 
 async def _compare_project(session: Session, given: ComposeFileGiven) -> int:
     """Compares a Compose project, whose update may also delete objects."""
-    from orchestra.cli.compose.file_verbs import diff_project
+    from orchestra.features.compose.commands.file_verbs import diff_project
 
     differences = []
     for change in await diff_project(session, given):

@@ -172,7 +172,7 @@ async def _expose(session: Session) -> int:
 
 async def _expose_with_host(session: Session, changes: ChangePrinter, selector: Mapping[str, str]) -> int:
     """Checks the flags for --host, and exposes the one named object through an Ingress."""
-    from orchestra.cli.verbs.expose_host import expose_host, parse_hosts_and_paths
+    from orchestra.features.ingress.commands.expose_host import expose_host, parse_hosts_and_paths
 
     options = session.options
     hosts_and_paths = parse_hosts_and_paths(options.host or [""], options.path, issuer=options.certificate)

@@ -6,9 +6,14 @@ one that `--context` names.
 """
 
 from orchestra.cli.command import Command
-from orchestra.cli.daemons.backup_flags import CHOICE_FLAGS, MISSING_IMAGES_FLAG, PASSWORD_FLAG, S3_FLAGS
 from orchestra.cli.flags import Flag
 from orchestra.cli.verbs import fleet_commands, fleet_run
+from orchestra.features.backups.commands.backup_flags import (
+    CHOICE_FLAGS,
+    MISSING_IMAGES_FLAG,
+    PASSWORD_FLAG,
+    S3_FLAGS,
+)
 
 _COMMON_FLAGS = (
     Flag(

@@ -24,21 +24,21 @@ from orchestra.cli.verbs.fleet_setup import (
 )
 from orchestra.client.contexts import load_config
 from orchestra.client.credentials import credentials_of_context
+from orchestra.features.backups.hosts.fleet import ensure_restic
+from orchestra.features.ingress.hosts.fleet import ensure_haproxy
+from orchestra.features.mesh.hosts.status import path_problems, read_status
+from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
 from orchestra.hosts.fleet import firewalls, removal, too_old
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.bundles.releases import build_of
 from orchestra.hosts.fleet.cluster_client import UnlistedMachine
-from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.kept.store import read_remains
 from orchestra.hosts.fleet.launch import Launch
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import ListedMaster, is_older, target_and_port
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_upgrade
 from orchestra.hosts.fleet.saved import SavedFleet
-from orchestra.hosts.fleet.sites.status import path_problems, read_status
-from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.pods.readiness import is_ready

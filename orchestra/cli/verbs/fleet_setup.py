@@ -16,6 +16,7 @@ from orchestra.cli.daemons import master_flags
 from orchestra.cli.daemons.agent_flags import FLAGS as AGENT_FLAGS
 from orchestra.cli.daemons.flag_sources import check_values
 from orchestra.cli.session import Session
+from orchestra.features.backups.hosts.restoring import FleetRestore, Upload
 from orchestra.hosts.fleet import removal
 from orchestra.hosts.fleet.inventory.files import load_inventory, parse_hosts
 from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
@@ -23,7 +24,6 @@ from orchestra.hosts.fleet.labels import agent_flags
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import MANAGED_FLAGS
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.restoring import FleetRestore, Upload
 from orchestra.hosts.fleet.saved import SavedFleet
 from orchestra.hosts.fleet.ssh.shell import SshPool
 from orchestra.hosts.services.layout import AGENT, MASTER
@@ -130,13 +130,17 @@ async def backup_to_restore(session: Session, saved: SavedFleet) -> AsyncIterato
     if not (location := getattr(options, "restore", "")):
         yield None
         return
-    from orchestra.cli.verbs.backup_contents import accept_lost_images, print_contents, warn_about_sites
-    from orchestra.cli.verbs.stored_backups import local_backup
-    from orchestra.master.backups.contents import contents_of
-    from orchestra.master.backups.destinations import open_destination
-    from orchestra.master.backups.outline import StoredContent
-    from orchestra.master.backups.restoring.files import check_restic, key_file_of
-    from orchestra.master.backups.restoring.images import BackupImages
+    from orchestra.features.backups.commands.contents import (
+        accept_lost_images,
+        print_contents,
+        warn_about_sites,
+    )
+    from orchestra.features.backups.commands.stored_backups import local_backup
+    from orchestra.features.backups.control.contents import contents_of
+    from orchestra.features.backups.control.destinations import open_destination
+    from orchestra.features.backups.control.outline import StoredContent
+    from orchestra.features.backups.control.restoring.files import check_restic, key_file_of
+    from orchestra.features.backups.control.restoring.images import BackupImages
     from orchestra.security.access.backup_keys import restored_keys
     from orchestra.store.replication.backups.backup import check_store, store_in_backup
 
@@ -185,7 +189,7 @@ async def _restore_volumes_from_here(
 ) -> tuple[int, str]:
     """Runs `snapshot restore-volumes` on this computer, and returns its exit code and its output."""
     from orchestra.cli.main import run
-    from orchestra.cli.verbs.stored_backups import access_flags
+    from orchestra.features.backups.commands.stored_backups import access_flags
 
     await saved.write_context(fleet, use=True)
     words = ["snapshot", "restore-volumes", f"--context={saved.name}", "--force", *access_flags(session)]

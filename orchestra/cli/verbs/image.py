@@ -17,8 +17,8 @@ from orchestra.cli.flags import NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.sizes import size_text
 from orchestra.cli.printing.tables import plain_table
 from orchestra.cli.session import Session
-from orchestra.cli.verbs.image_archives import LOAD_COMMAND, SAVE_COMMAND
 from orchestra.control.home.nodes import away_nodes
+from orchestra.features.registry.commands.image_archives import LOAD_COMMAND, SAVE_COMMAND
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.references import Reference, parse_reference
 from orchestra.objects.kinds import NODE, SECRET
@@ -109,7 +109,7 @@ def _print_images(
 async def _list_images(session: Session) -> int:
     session.reject_arguments()
     if _targets_registry(session):
-        from orchestra.cli.images.masters_images import list_tags
+        from orchestra.features.registry.commands.masters_images import list_tags
 
         tags = await list_tags(session)
         rows = [[each.name, _digest_text(session, each.digest), size_text(each.size_bytes)] for each in tags]
@@ -181,7 +181,7 @@ async def _remove_images(session: Session) -> int:
     references = _parse_references(session)
     failures = []
     if _targets_registry(session):
-        from orchestra.cli.images.masters_images import remove_all
+        from orchestra.features.registry.commands.masters_images import remove_all
 
         return _raise_failures(await remove_all(session, references))
     for reference in references:

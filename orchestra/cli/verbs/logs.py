@@ -20,9 +20,9 @@ from orchestra.cli.pods.pod_arguments import (
     object_named,
     selected_pods,
 )
-from orchestra.cli.routes.arguments import route_kind
 from orchestra.cli.session import Session
 from orchestra.cli.standard_output import ByteWriter
+from orchestra.features.ingress.commands.arguments import route_kind
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.times import parse_time
 from orchestra.pb import core, meta
@@ -227,7 +227,7 @@ async def _logs(session: Session) -> int:
     line_range = _line_range(session)
     type_name, slash, name = next(iter(session.arguments), "").partition("/")
     if slash and route_kind(type_name):
-        from orchestra.cli.routes.access_log import print_access_log
+        from orchestra.features.ingress.commands.access_log import print_access_log
 
         return await print_access_log(
             session, route_kind(type_name), name, line_range.tail, line_range.start()

@@ -26,8 +26,8 @@ def apply_overrides(session: Session, obj: ObjectT) -> ObjectT:
     patch_type = session.options.override_type
     if not text:
         return obj
+    from orchestra.apiserver.verbs.patching import patched
     from orchestra.cli.verbs.patch import parse_patch
-    from orchestra.store.objects.verbs.patching import patched
 
     try:
         patch = parse_patch(text.encode(errors="surrogateescape"), patch_type)

@@ -35,11 +35,11 @@ def parse_patch(text: bytes, patch_type: str) -> Any:
 
 def patch_locally(obj: ApiObject, patch: Any, patch_type: str) -> ApiObject:
     """Returns a patched copy of an object, for --dry-run=client. Raises: ApiError for an invalid patch."""
+    from orchestra.apiserver.verbs.patching import patched
     from orchestra.cli.printing.structured import manifest
     from orchestra.cli.resources.custom import custom_object
     from orchestra.objects.kinds.served import CustomKind
     from orchestra.objects.patches import json_patch, merge_patch
-    from orchestra.store.objects.verbs.patching import patched
 
     kind = kind_of(obj)
     if isinstance(kind, CustomKind):

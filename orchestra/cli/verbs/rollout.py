@@ -21,7 +21,6 @@ from orchestra.cli.printing.tabs import align
 from orchestra.cli.resources.changes import ChangePrinter
 from orchestra.cli.resources.finding import FoundObjects, find, target_of
 from orchestra.cli.session import Session
-from orchestra.cli.why import hints
 from orchestra.client.revisions import (
     Revision,
     annotations_after_undo,
@@ -32,6 +31,7 @@ from orchestra.client.revisions import (
 from orchestra.client.waiting.pulls import PullReporter
 from orchestra.client.waiting.unready import unready_reasons
 from orchestra.client.waiting.watches import object_changes
+from orchestra.features.diagnosis.commands.explanations import hints
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import DEPLOYMENT, Kind, kind_of
 from orchestra.objects.printers.containers import describe_template

@@ -10,8 +10,8 @@ from orchestra.base.errors import Reported, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.flags import ALL_NAMESPACES, FIELD_SELECTOR, NO_HEADERS, SELECTOR, Flag
 from orchestra.cli.printing.tables import plain_table
-from orchestra.cli.routes.arguments import route_kind
 from orchestra.cli.session import Session
+from orchestra.features.ingress.commands.arguments import route_kind
 from orchestra.objects.kinds import NODE, POD, kind_named
 from orchestra.pb import metrics_v1_pb2 as metrics
 
@@ -127,7 +127,7 @@ async def _top(session: Session) -> int:
     if name and options.all_namespaces:
         raise UsageError("a resource cannot be retrieved by name across all namespaces")
     if kind_of_route:
-        from orchestra.cli.routes.traffic import top_routes
+        from orchestra.features.ingress.commands.traffic import top_routes
 
         return await top_routes(session, kind_of_route, name)
     if kind is NODE:

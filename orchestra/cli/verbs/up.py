@@ -21,7 +21,6 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
 from orchestra.cli.errors import format_error
 from orchestra.cli.flags import FILENAME, KUSTOMIZE, RECURSIVE, Flag
-from orchestra.cli.images.building_flags import BASE, BUILDER, INCLUDE, PYTHON
 from orchestra.cli.invocation import FAILED, INTERRUPTED
 from orchestra.cli.local import cluster_flags
 from orchestra.cli.local.applications import Applications, Deployable
@@ -31,9 +30,10 @@ from orchestra.cli.local.starting import announce_start, finish_start
 from orchestra.cli.local.supervising import record_cluster, run_and_report
 from orchestra.cli.no_cluster import down_command, own_command
 from orchestra.cli.session import Session
+from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
+from orchestra.features.ingress.hosts.localhost_ingresses import LocalhostIngresses
+from orchestra.features.registry.commands.building_flags import BASE, BUILDER, INCLUDE, PYTHON
 from orchestra.hosts.local.cluster import LocalCluster
-from orchestra.hosts.local.haproxy_provider import HAProxyProvider
-from orchestra.hosts.local.localhost_ingresses import LocalhostIngresses
 from orchestra.hosts.local.readiness import wait_for_nodes
 from orchestra.hosts.local.records import ClusterRecord, default_data_dir, find_record, has_cluster
 from orchestra.hosts.local.running import keep_running
@@ -75,7 +75,7 @@ def _read_applications(session: Session) -> Deployable:
     try:
         return Applications(session)
     except ComposeFileGiven as given:
-        from orchestra.cli.compose.file_verbs import ComposeApplication
+        from orchestra.features.compose.commands.file_verbs import ComposeApplication
 
         options = session.options
         record = None if options.data_dir or options.detach else find_record(default_data_dir())
@@ -265,9 +265,9 @@ async def _run_watched_folder(
     localhost_ingresses: LocalhostIngresses,
 ) -> None:
     """Builds and deploys the folder of --watch, and does so again whenever one of its files changes."""
-    from orchestra.cli.images.registry_access import open_registry_access
-    from orchestra.cli.verbs.push import workload_name
-    from orchestra.hosts.local.watched_folder import WatchCallbacks, WatchedApp, WatchedFolder
+    from orchestra.features.registry.commands.push import workload_name
+    from orchestra.features.registry.commands.registry_access import open_registry_access
+    from orchestra.features.registry.commands.watched_folder import WatchCallbacks, WatchedApp, WatchedFolder
 
     options = session.options
     folder = Path(session.options.watch).resolve()

@@ -197,7 +197,7 @@ async def _wait(session: Session) -> int:
             plural = kind.resource if kind.is_built_in else kind.plural
             lines.append(f"error: timed out waiting for the condition on {plural}/{name}")
             if obj is not None and wanted.startswith("condition=") and len(awaited) <= _EXPLAINED_MAX:
-                from orchestra.cli.why.hints import scheduling_hint
+                from orchestra.features.diagnosis.commands.explanations.hints import scheduling_hint
 
                 lines += await unready_reasons(session.client, obj)
                 if len(awaited) == 1:

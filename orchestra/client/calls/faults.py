@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 from orchestra.aio.rpc.services import stub
 from orchestra.base.errors import DeadlineExceeded, PreconditionFailed, Unavailable
 from orchestra.client.connection import Connection, Endpoint
-from orchestra.objects.faults.traffic import Traffic
+from orchestra.objects.probe_traffic import Traffic
 from orchestra.pb import faults_v1_pb2 as pb
 
 if TYPE_CHECKING:

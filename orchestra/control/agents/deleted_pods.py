@@ -4,6 +4,7 @@ import asyncio
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
@@ -14,7 +15,6 @@ from orchestra.objects.workloads.deleted_pods import LISTED_MAX, find_run
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.objects import ObjectStore
 
 # The most nodes that one request asks. In a larger cluster, it asks only those that report the namespace.
 _NODES_MAX: Final = 128

@@ -22,6 +22,8 @@ from orchestra.aio.batches import call_in_batches
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.aio.rpc.contract import Context
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
@@ -35,8 +37,6 @@ from orchestra.control.agents.feeds.image_tags import TagFeed
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
-from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.control.agents.feeds.vpn import VpnFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.lease_extension import LeaseExtension
 from orchestra.control.agents.health.leases import LeaseRenewer
@@ -44,7 +44,6 @@ from orchestra.control.agents.health.long_leases import LongLeaseGrants
 from orchestra.control.agents.health.master_reachability import MasterReachability
 from orchestra.control.agents.heartbeat_intervals import LARGE_NODES
 from orchestra.control.agents.inbox import Inbox, clamp_wait_seconds
-from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration_queue import RegistrationQueue
 from orchestra.control.agents.opening import SessionOpener, stopping_error
@@ -55,24 +54,25 @@ from orchestra.control.agents.requests.usage import UsageQueries
 from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
-from orchestra.control.agents.site_health import SiteHealth
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
-from orchestra.control.controllers.published_ports.reports import ReportHandler
-from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
+from orchestra.features.ingress.control.route_feed import RouteFeed
+from orchestra.features.mesh.control.assigner import SiteAssigner
+from orchestra.features.mesh.control.site_health import SiteHealth
+from orchestra.features.published_ports.control.reports import ReportHandler
+from orchestra.features.scale_to_zero.service_use import ServiceUse
+from orchestra.features.vpn.control.feed import VpnFeed
+from orchestra.informers import Informers
+from orchestra.informers.storage_capacity import CapacityTracker
 from orchestra.objects.kinds import NODE
 from orchestra.objects.pods.fencing import LEASE_MS
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.security.access.calls import CALLER
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
-from orchestra.store.storage_capacity import CapacityTracker
 
 log = get_logger("agents")
 

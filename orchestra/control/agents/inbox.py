@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.rpc.contract import CallError
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.base.errors import BadRequest
 from orchestra.base.log import get_logger
@@ -17,23 +18,22 @@ from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
-from orchestra.control.agents.feeds.routes import RouteFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
 from orchestra.control.agents.health.leases import LeaseRenewer
 from orchestra.control.agents.health.long_leases import LongLeaseGrants
-from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.reports.events import record_events
 from orchestra.control.agents.reports.image_peers import ImagePeers
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
-from orchestra.control.controllers.published_ports.reports import ReportHandler
-from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
+from orchestra.features.ingress.control.route_feed import RouteFeed
+from orchestra.features.mesh.control.assigner import SiteAssigner
+from orchestra.features.published_ports.control.reports import ReportHandler
+from orchestra.features.scale_to_zero.service_use import ServiceUse
+from orchestra.informers import BY_NODE, Informer
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.events import Recorder
-from orchestra.store.informer import BY_NODE, Informer
 
 log = get_logger("agents")
 

@@ -12,6 +12,8 @@ from typing import Final
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.versions import is_too_old, too_old_message
@@ -25,10 +27,7 @@ from orchestra.control.agents.feeds.drain_notifier import DrainNotifier
 from orchestra.control.agents.feeds.loads import LoadFeed
 from orchestra.control.agents.feeds.receipts import KEEPS_PODS, Receipts
 from orchestra.control.agents.feeds.resources import ResourceFeed
-from orchestra.control.agents.feeds.routes import RouteFeed
-from orchestra.control.agents.feeds.vpn import VpnFeed
 from orchestra.control.agents.health.crash_detection import CrashDetector
-from orchestra.control.agents.mesh.assigner import SiteAssigner
 from orchestra.control.agents.nodes.pod_cidrs import PodCidrAllocator
 from orchestra.control.agents.nodes.registration import (
     REFUSED_RETRY_MS,
@@ -51,6 +50,10 @@ from orchestra.control.agents.restore_detection import restore_updates
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.features.ingress.control.route_feed import RouteFeed
+from orchestra.features.mesh.control.assigner import SiteAssigner
+from orchestra.features.vpn.control.feed import VpnFeed
+from orchestra.informers import Informer, Informers
 from orchestra.objects.nodes.declared_features import (
     DECLARED_FEATURES,
     features_to_start,
@@ -59,9 +62,6 @@ from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.node_authorizer import CONNECT_AGENT
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer, Informers
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 

@@ -16,21 +16,21 @@ from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.feeds.drains import ready_uids
 from orchestra.control.controllers.framework.contract import key_of
 from orchestra.control.controllers.framework.writes import run_in_batches, unless_gone
+from orchestra.informers import Informers, latest
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD
 from orchestra.objects.pods.readiness import NODE_NOT_READY, is_marked_node_lost, is_ready
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery
-from orchestra.store.informer import Informers, latest
 from orchestra.store.kv.contract import NoSpace, StoreUnavailable
 from orchestra.store.mvcc.model import Compare, Put, Range, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import EXEMPT, writing_as
 
 log = get_logger("agents")
 

@@ -7,6 +7,8 @@ from typing import Any
 from orchestra.aio.actor import Factory, OnDemand, Runnable
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.auth.certificates import Authority
@@ -18,15 +20,13 @@ from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.network.kubernetes_service import ApiEndpoints
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
 from orchestra.control.controllers.node.lifecycle import NodeLifecycleReconciler
-from orchestra.control.controllers.published_ports.reports import PortReports
-from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
-from orchestra.control.controllers.storage import volume_copies
-from orchestra.control.controllers.storage.volume_copy_inputs import VolumeObserver, WhyUnplaced
 from orchestra.control.home.tracker import Home
+from orchestra.features.published_ports.control.reports import PortReports
+from orchestra.features.scale_to_zero.service_use import ServiceUse
+from orchestra.features.volume_copies.control import volume_copies
+from orchestra.features.volume_copies.control.inputs import VolumeObserver, WhyUnplaced
+from orchestra.informers import Informers
 from orchestra.objects.findings.missing_data import GoodBackup, GoodBackups
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 
 Load = Callable[[], Factory[Runnable]]
 

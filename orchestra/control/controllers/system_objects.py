@@ -10,13 +10,13 @@ import copy
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.admission.plugins.namespaces import PUBLIC_NAMESPACE
 from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
+from orchestra.informers import Informer
 from orchestra.objects.kinds import NAMESPACE, PRIORITY_CLASS, ApiObject, Kind, kind_of
 from orchestra.objects.pods.admission import priorities
 from orchestra.pb import core, meta
-from orchestra.store.informer import Informer
-from orchestra.store.objects.admission.plugins.namespaces import PUBLIC_NAMESPACE
 
 # The objects that must exist, by name.
 _OBJECTS: Final[dict[str, ApiObject]] = {

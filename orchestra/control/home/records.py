@@ -8,11 +8,11 @@ namespace and no user can remove it.
 import asyncio
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import DeleteRange, Op, Put, Range
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("home")
 

@@ -5,12 +5,15 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import Clock
 from orchestra.base.errors import NotFound
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.home import records
 from orchestra.control.home.applications import Applications, Member, Standing, member_of
 from orchestra.control.home.nodes import NodeMap, allowed_nodes, chosen_nodes
+from orchestra.informers import BY_NODE, Informer, Informers, latest
+from orchestra.informers.change_detection import METADATA, NO_PART, SPEC
 from orchestra.objects import kinds, volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL, NodePlace
@@ -23,9 +26,6 @@ from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.pb import core
-from orchestra.store.change_detection import METADATA, NO_PART, SPEC
-from orchestra.store.informer import BY_NODE, Informer, Informers, latest
-from orchestra.store.objects import ObjectStore
 
 # A manifest or a chart creates a workload before the Ingress that makes it private. So an application that is
 # neither public nor private gets no away node until it is this old.

@@ -12,17 +12,17 @@ from dataclasses import dataclass
 from functools import partial
 from typing import NamedTuple
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, Conflict, Forbidden, Invalid
 from orchestra.control.scheduling.devices import claim_edits
 from orchestra.control.scheduling.devices.constraints import DeviceNeeds
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
+from orchestra.informers import Informer
 from orchestra.objects import devices
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, RESOURCE_CLAIM, ApiObject
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core, resource
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
 
 
 @dataclass(slots=True, eq=False)

@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
@@ -23,14 +25,12 @@ from orchestra.control.scheduling.model.pod_states import (
 )
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import VolumeNeeds
+from orchestra.informers.storage_capacity import CapacityTracker
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, name_of
 from orchestra.objects.volumes import SELECTED_NODE
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, storage
-from orchestra.store.events import Recorder
-from orchestra.store.objects import ObjectStore
-from orchestra.store.storage_capacity import CapacityTracker
 
 log = get_logger("scheduler")
 

@@ -20,11 +20,11 @@ from orchestra.control.scheduling.model.pod_shape import (
     trim_shape_caches,
 )
 from orchestra.control.scheduling.model.pod_states import failure_penalty_ns
+from orchestra.informers import Informers
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, ApiObject, Kind
 from orchestra.objects.pods.labels import labels_of
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.pb import core
-from orchestra.store.informer import Informers
 
 
 class SchedulerCache:

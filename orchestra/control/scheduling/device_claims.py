@@ -10,6 +10,8 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from orchestra.aio.long_work import compute_in_thread
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, Conflict, NotFound
 from orchestra.base.log import get_logger
@@ -26,6 +28,7 @@ from orchestra.control.scheduling.devices.inventory import DeviceInventory
 from orchestra.control.scheduling.devices.pacing import SearchPacing
 from orchestra.control.scheduling.extended_claims import ExtendedClaims
 from orchestra.control.scheduling.model.pod_shape import PodShape, shape_of
+from orchestra.informers import Handler, Informers, latest
 from orchestra.objects import devices
 from orchestra.objects.devices.binding_conditions import deadline_of
 from orchestra.objects.devices.extended import ExtendedClaim
@@ -41,9 +44,6 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.pods.resources import has_claims
 from orchestra.pb import core, resource
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Handler, Informers, latest
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("scheduler")
 

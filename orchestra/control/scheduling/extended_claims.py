@@ -11,16 +11,16 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.scheduling.devices.inventory import DeviceInventory
 from orchestra.control.scheduling.model.pod_states import mark_unschedulable
+from orchestra.informers import Informer
 from orchestra.objects import devices
 from orchestra.objects.devices.extended import ExtendedClaim, claim_name_for
 from orchestra.objects.kinds import POD, RESOURCE_CLAIM, name_of
 from orchestra.pb import core, meta, resource
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("scheduler")
 

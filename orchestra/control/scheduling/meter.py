@@ -1,6 +1,6 @@
 """Measures the scheduler, under the metric names of kube-scheduler.
 
-The `Scheduler` has no meter until `master/leader/component_metrics` asks for its metrics.
+The `Scheduler` has no meter until `features/component_metrics` asks for its metrics.
 An *attempt* is one decision on a pod, together with the write of its binding if a node was found.
 
 Source: Kubernetes, pkg/scheduler/metrics/metrics.go.

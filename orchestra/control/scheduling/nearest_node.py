@@ -8,12 +8,12 @@ from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.control.scheduling.algorithm.cycle import SchedulingCycle
 from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.informers import Informer
 from orchestra.objects.pods.placement import NEAREST_NODE_EVENT_REASON, unscheduled_message
 from orchestra.pb import core
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer
 
 # A pod that gets a node within this time, as many do during a rollout, gets no event.
 DELAY_SECONDS: Final = 2.0

@@ -16,9 +16,9 @@ from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.pod_shape import PodShape, as_placed, shape_of
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import PodClaims, VolumeNeeds
+from orchestra.informers.storage_capacity import CapacityTracker
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core
-from orchestra.store.storage_capacity import CapacityTracker
 
 if TYPE_CHECKING:
     from orchestra.control.scheduling.device_claims import DeviceClaims

@@ -10,6 +10,9 @@ from collections.abc import Hashable, Sequence
 from functools import partial
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
+from orchestra.apiserver.verbs.evicting import EvictionCause
 from orchestra.base.errors import NotFound, PreconditionFailed
 from orchestra.base.steps import Steps
 from orchestra.control.scheduling.algorithm.preemption import (
@@ -25,16 +28,13 @@ from orchestra.control.scheduling.cache import SchedulerCache
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.node_sets import union
 from orchestra.control.scheduling.model.pod_shape import PodShape
+from orchestra.informers import BY_NODE, Informers
+from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import POD, POD_DISRUPTION_BUDGET
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.policies.budgets import selected_pods
 from orchestra.objects.temporary_replicas import STANDS_IN_FOR
 from orchestra.pb import core, meta, policy
-from orchestra.store.change_detection import NO_PART
-from orchestra.store.events import Recorder
-from orchestra.store.informer import BY_NODE, Informers
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.verbs.evicting import EvictionCause
 
 # The most entries in the cache `Preemptor._unhelpful`.
 _UNHELPFUL_ENTRIES_MAX: Final = 64

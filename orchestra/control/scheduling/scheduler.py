@@ -14,6 +14,10 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import SCHEDULER
+from orchestra.apiserver.recorder import Recorder
+from orchestra.apiserver.worker_pool import run_workers
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.home.tracker import Home
@@ -28,6 +32,10 @@ from orchestra.control.scheduling.nearest_node import NearestNodeReporter
 from orchestra.control.scheduling.placement import Placer
 from orchestra.control.scheduling.preemptor import Preemptor
 from orchestra.control.scheduling.volume_constraints import PodClaims
+from orchestra.informers import Informer, Informers, latest
+from orchestra.informers.attachment_caches import AttachmentCaches
+from orchestra.informers.change_detection import NO_PART, STATUS
+from orchestra.informers.storage_capacity import CapacityTracker, refused_node
 from orchestra.objects.kinds import (
     CSI_DRIVER,
     CSI_STORAGE_CAPACITY,
@@ -46,14 +54,6 @@ from orchestra.objects.pods.resources import has_claims
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.objects.volumes.matching import UNBOUND, claim_key, reservation_key
 from orchestra.pb import core, storage
-from orchestra.store.attachment_caches import AttachmentCaches
-from orchestra.store.change_detection import NO_PART, STATUS
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer, Informers, latest
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import SCHEDULER
-from orchestra.store.objects.worker_pool import run_workers
-from orchestra.store.storage_capacity import CapacityTracker, refused_node
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics

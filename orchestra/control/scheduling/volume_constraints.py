@@ -17,12 +17,12 @@ from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.nodes import NodeView
 from orchestra.control.scheduling.model.pod_shape import ClaimScore
 from orchestra.control.scheduling.plugins.contract import MAX_SCORE
+from orchestra.informers.attachment_caches import AttachmentCaches
+from orchestra.informers.storage_capacity import UNLIMITED, CapacityTracker, DiskDemand
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.volumes import matching
 from orchestra.pb import core, storage
-from orchestra.store.attachment_caches import AttachmentCaches
-from orchestra.store.storage_capacity import UNLIMITED, CapacityTracker, DiskDemand
 
 NO_VOLUME: Final = "node(s) didn't find available persistent volumes to bind"
 NO_SPACE: Final = "node(s) did not have enough free storage"

@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from orchestra.control.scheduling.model.cluster_view import ClusterView
+from orchestra.informers import BY_NODE
+from orchestra.informers.attachment_caches import AttachmentCaches
 from orchestra.objects.volumes import csi, is_external, matching
-from orchestra.store.attachment_caches import AttachmentCaches
-from orchestra.store.informer import BY_NODE
 
 
 def volumes_by_driver(caches: AttachmentCaches, claim_keys: Iterable[str]) -> dict[str, set[str]]:

@@ -5,12 +5,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from orchestra.base.system.haproxy import HAProxyProgram, format_version
+from orchestra.features.ingress.model.exposing import unresolved_warnings
+from orchestra.features.ingress.model.haproxy_program import HAProxyProgram, format_version
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import open_port_remedy
 from orchestra.hosts.doctor.purpose import WEB_PORTS
 from orchestra.objects.findings.finding import Finding, abbreviate_names
-from orchestra.objects.network.exposing import unresolved_warnings
 from orchestra.objects.pods.network import why_no_policies
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core

@@ -11,7 +11,7 @@ from ipaddress import IPv4Network, ip_address
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.wireguard import PROGRAM_NAMES
+from orchestra.features.mesh.model.wireguard_program import PROGRAM_NAMES
 from orchestra.hosts.doctor.firewalls import FirewallChain, find_dropping_chains
 from orchestra.objects.network.sites import is_private
 

@@ -17,7 +17,7 @@ import yaml
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system import namespace_rules, rootless
-from orchestra.base.system.haproxy import NoHAProxy, find_haproxy, haproxy_remedy
+from orchestra.features.ingress.model.haproxy_program import NoHAProxy, find_haproxy, haproxy_remedy
 from orchestra.hosts.doctor.edge import haproxy_version_findings, web_port_findings
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.purpose import MachinePurpose

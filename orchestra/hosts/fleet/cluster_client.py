@@ -26,8 +26,8 @@ from orchestra.objects.codec.manifest import from_manifest
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD, Kind, ObjectT, name_of
 from orchestra.objects.nodes import reboots
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.volumes import mirror_readiness
-from orchestra.objects.volumes.mirror_support import why_unsupported
+from orchestra.objects.volumes import drbd_readiness
+from orchestra.objects.volumes.drbd_support import why_unsupported
 
 if TYPE_CHECKING:
     from orchestra.pb import core
@@ -306,7 +306,7 @@ class SshClusterClient:
             if remote.name not in nodes or why_unsupported(nodes[remote.name]):
                 return ""
             all_volumes = await self.get_objects(PERSISTENT_VOLUME)
-            why = mirror_readiness.why_wait(all_volumes, remote.name, list(nodes.values()))
+            why = drbd_readiness.why_wait(all_volumes, remote.name, list(nodes.values()))
             if why and why != shown:
                 shown = why
                 remote.show_step(f"waiting, because {why}")

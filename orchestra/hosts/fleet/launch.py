@@ -6,25 +6,25 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.hosts.fleet import ensure_restic
+from orchestra.features.backups.hosts.restoring import FleetRestore
+from orchestra.features.ingress.hosts.fleet import ensure_haproxy
+from orchestra.features.mesh.hosts.joining import MeshJoin
+from orchestra.features.mesh.hosts.survey import Survey, survey_hosts
+from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
 from orchestra.hosts.fleet import firewalls, plans, preflight, too_old
 from orchestra.hosts.fleet.address_changes import readdress_masters, redirect_agents
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.final_check import check_host
-from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.kept.volumes import adopt_kept_volumes
 from orchestra.hosts.fleet.labels import label_patch, restricted_labels
 from orchestra.hosts.fleet.master_files import ensure_master_files
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import PUBLIC_ADDRESS, Settings
 from orchestra.hosts.fleet.remote import RemoteHost, settings_path
-from orchestra.hosts.fleet.restic import ensure_restic
-from orchestra.hosts.fleet.restoring import FleetRestore
 from orchestra.hosts.fleet.rolling_changes import RollingChanges, copy_release
 from orchestra.hosts.fleet.service_environment import keep_environment
-from orchestra.hosts.fleet.sites.joining import MeshJoin
-from orchestra.hosts.fleet.sites.survey import Survey, survey_hosts
-from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, MASTER, ROLES
 from orchestra.objects.findings.finding import Finding, abbreviate_names

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from orchestra.base.errors import OrchestraError
 from orchestra.base.system.namespace_rules import NESTING_REMEDY
+from orchestra.features.drbd.hosts import mirror_findings
 from orchestra.hosts.doctor import probe
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
@@ -27,7 +28,6 @@ from orchestra.hosts.doctor.between_hosts import (
 )
 from orchestra.hosts.doctor.facts import MachineFacts, parse_facts
 from orchestra.hosts.doctor.host import MIB, host_findings, unwritable_disk_finding
-from orchestra.hosts.doctor.mirrors import mirror_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose, RolePort
 from orchestra.hosts.doctor.script import FACTS_SCRIPT
 from orchestra.hosts.fleet.bundles.platform import format_version

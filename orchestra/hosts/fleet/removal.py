@@ -7,7 +7,10 @@ from posixpath import dirname
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.hosts.fleet import firewalls, restoring
+from orchestra.features.backups.hosts import restoring
+from orchestra.features.diagnosis.model.cluster import deletion_warning
+from orchestra.features.mesh.hosts.status import pair_that_needs, read_status
+from orchestra.hosts.fleet import firewalls
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.cluster_client import SshClusterClient, UnlistedMachine
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
@@ -17,7 +20,6 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.remote import ADDRESSES_FILE, RECORD_FILES, RemoteHost, settings_path
 from orchestra.hosts.fleet.service_environment import SESSION_FILE
-from orchestra.hosts.fleet.sites.status import pair_that_needs, read_status
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import (
     ACCOUNTS_FILE,
@@ -27,10 +29,9 @@ from orchestra.hosts.services.layout import (
     MASTER,
     ServiceLayout,
 )
-from orchestra.objects.findings.cluster import deletion_warning
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes import VOLUMES_FOLDER, node_of
-from orchestra.objects.volumes.mirror_readiness import (
+from orchestra.objects.volumes.drbd_readiness import (
     claim_text,
     mirrored_volumes,
     record_of,

@@ -19,13 +19,13 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.base.system.portability import try_lock
 from orchestra.client.context_writing import save_config
 from orchestra.client.contexts import Context, config_path, load_config
+from orchestra.features.mesh.hosts.contexts import context_addresses
 from orchestra.hosts.fleet.inventory.files import inventory_text, load_inventory
 from orchestra.hosts.fleet.inventory.hosts import Inventory, InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import context_server, merge_hosts, target_and_port
 from orchestra.hosts.fleet.recognizing import find_moved_hosts, with_installed_settings, with_ssh_target
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.fleet.sites.contexts import context_addresses
 from orchestra.hosts.services.layout import MASTER
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.names import dns_subdomain

@@ -13,7 +13,7 @@ from pathlib import Path
 from orchestra.base.system import rootless
 from orchestra.base.system.namespace_rules import launcher_words
 from orchestra.objects.volumes import DATA_FOLDER, VOLUMES_FOLDER
-from orchestra.objects.volumes.mirrors import MIRROR_FOLDER
+from orchestra.objects.volumes.drbd import MIRROR_FOLDER
 
 # The start of the name of each temporary data directory.
 TEMPORARY_PREFIX = "orchestra-up-"

@@ -22,9 +22,9 @@ from typing import Final
 from orchestra.base.errors import OrchestraError
 from orchestra.hosts.node_check import probe
 from orchestra.hosts.node_check.pods import NAME
-from orchestra.images.building.images import Blob, ImageTree, canonical_json, descriptor_of, image_of
 from orchestra.images.oci import labels, media_types
 from orchestra.images.oci.references import CHECK_REPOSITORY
+from orchestra.images.trees import Blob, ImageTree, canonical_json, descriptor_of, image_of
 from orchestra_agent.node.program_platform import own_platform
 
 # All files are in this folder, which no node has. So the command cannot start where the image is ignored.

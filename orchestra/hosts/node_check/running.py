@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError
-from orchestra.base.system.haproxy import NoHAProxy, find_haproxy
 from orchestra.client import Client
 from orchestra.client.credentials import Credentials
+from orchestra.features.ingress.model.haproxy_program import NoHAProxy, find_haproxy
 from orchestra.hosts.node_check import pods, probe
 from orchestra.hosts.node_check.image import build_image, serving
 from orchestra.hosts.node_check.pods import NAME, NAMESPACE, Manifest, NodeReport

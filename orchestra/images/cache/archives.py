@@ -5,12 +5,12 @@ from pathlib import Path
 from orchestra.aio.waiting import in_thread
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.images.building.archives import NamedImage, read_archive
-from orchestra.images.building.images import ImageTree
+from orchestra.images.archives import NamedImage, read_archive
 from orchestra.images.cache.disk import CacheFolder
 from orchestra.images.oci import labels, media_types
 from orchestra.images.oci.documents import member, string_map
 from orchestra.images.oci.references import Reference, parse_reference
+from orchestra.images.trees import ImageTree
 from orchestra.images.workspace import open_workspace
 
 log = get_logger("images.cache")

@@ -16,7 +16,7 @@ from aiohttp import web
 from orchestra.aio.waiting import run_to_completion
 from orchestra.base.errors import OrchestraError
 from orchestra.base.log import get_logger
-from orchestra.images.cache.mirror import USERNAME
+from orchestra.images.cache.registry_settings import USERNAME
 from orchestra.images.cache.store import ImageCache
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.oci.digests import check_digest

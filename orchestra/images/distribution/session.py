@@ -19,9 +19,9 @@ from yarl import URL
 
 from orchestra import __version__
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.certificates import cause_of, client_context
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE
 from orchestra.aio.rpc.local_socket import has_local_master
+from orchestra.aio.rpc.native.certificates import cause_of, client_context
 from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution import tokens
 from orchestra.images.distribution.endpoints import Login, RegistryEndpoint
@@ -43,7 +43,7 @@ async def _local_socket_of(master: str, tls: Tls | None) -> str:
     """Returns the name of the local socket at which a master requires calls without credentials, or ""."""
     if not master or not has_local_master():
         return ""
-    from orchestra.aio.rpc.http2.channel import Http2Channel
+    from orchestra.aio.rpc.native.channel import Http2Channel
 
     # If the master does not answer, the request itself finds out why.
     with contextlib.suppress(ConnectionRefusedError):

@@ -13,7 +13,7 @@ import aiohttp
 import aiohttp_socks
 from yarl import URL
 
-from orchestra.aio.rpc.http2.certificates import cause_of
+from orchestra.aio.rpc.native.certificates import cause_of
 from orchestra.base.system.portability import socket_error_message
 from orchestra.images.distribution.errors import RegistryError
 

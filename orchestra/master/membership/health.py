@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.pb import coordination
-from orchestra.store.events import Recorder
 from orchestra.store.replication.health import SLOW_DISK, TOO_OLD, MemberCondition, diagnose_silent_member
 from orchestra.store.replication.member import Member
 from orchestra.store.replication.membership import MemberInfo

@@ -15,6 +15,8 @@ from ipaddress import ip_address, ip_network
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.addresses import LOOPBACK_BLOCKS
 from orchestra.base.errors import (
     AlreadyExists,
@@ -26,6 +28,7 @@ from orchestra.base.errors import (
 )
 from orchestra.base.log import get_logger
 from orchestra.base.system.local_sockets import machine_addresses
+from orchestra.informers import Informer
 from orchestra.master.networking import machine_networks, range_choice
 from orchestra.master.settings import MasterSettings, host_of
 from orchestra.objects.exposure.policy import NEW_POLICY
@@ -41,9 +44,6 @@ from orchestra.objects.network.ranges import (
 )
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.security.access.keyring.master_keys import MasterKeys
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import EXEMPT, writing_as
 
 if TYPE_CHECKING:
     from orchestra.pb import networking

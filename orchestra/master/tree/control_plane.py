@@ -8,12 +8,12 @@ from orchestra.aio.actor import Factory, OnDemand, Runnable
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import follow_clock_jumps
 from orchestra.control.controllers.framework.runner import end_all_delays
-from orchestra.control.edge.demand import EdgeDemand, EdgePart
+from orchestra.features.ingress.control.demand import EdgeDemand, EdgePart
 from orchestra.master.control_plane import AgentsEndpoint, ControlPlane
 from orchestra.master.tree.controllers import declare_controllers
 
 if TYPE_CHECKING:
-    from orchestra.control.edge.context import Edge
+    from orchestra.features.ingress.control.context import Edge
 
 
 def start_standby(plane: ControlPlane, supervisor: Supervisor) -> None:
@@ -48,17 +48,17 @@ def start_term(
 
 def start_edge(demand: EdgeDemand, edge: "OnDemand[Edge]", supervisor: Supervisor) -> None:
     def ingresses() -> Factory[Runnable]:
-        from orchestra.control.edge.ingress.controllers import run
+        from orchestra.features.ingress.control.ingresses.controllers import run
 
         return lambda: partial(with_edge, run, demand.ingresses)
 
     def gateways() -> Factory[Runnable]:
-        from orchestra.control.edge.gateways.controllers import run
+        from orchestra.features.ingress.control.gateways.controllers import run
 
         return lambda: partial(with_edge, run, demand.gateways)
 
     def certificates() -> Factory[Runnable]:
-        from orchestra.control.edge.certificates.controllers import run
+        from orchestra.features.ingress.control.certificates.controllers import run
 
         return lambda: partial(with_edge, run, demand.certificates)
 

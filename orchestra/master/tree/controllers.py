@@ -25,19 +25,15 @@ from orchestra.control.controllers.network.cluster_ip_repair import ClusterIpsRe
 from orchestra.control.controllers.network.dns_service import DnsServiceReconciler
 from orchestra.control.controllers.network.endpoint_slices import EndpointSlicesReconciler
 from orchestra.control.controllers.network.endpoints_mirroring import MirroringReconciler
-from orchestra.control.controllers.network.ingress_class import IngressClassReconciler
 from orchestra.control.controllers.network.kubernetes_service import KubernetesServiceReconciler
-from orchestra.control.controllers.network.load_balancers import LoadBalancersReconciler
 from orchestra.control.controllers.network.unenforced_policies import UnenforcedPoliciesReconciler
 from orchestra.control.controllers.policy.admission_policy_status import PolicyStatusReconciler
 from orchestra.control.controllers.policy.disruption import BudgetsReconciler
 from orchestra.control.controllers.policy.flow_control import FlowControlReconciler
 from orchestra.control.controllers.policy.resource_quotas import QuotasReconciler
 from orchestra.control.controllers.start_order.gated_pods import GatedPods
-from orchestra.control.controllers.storage import volume_copies
 from orchestra.control.controllers.storage.attributes_classes import AttributesClassesReconciler
 from orchestra.control.controllers.storage.binder import BinderReconciler
-from orchestra.control.controllers.storage.command_locks import CommandLocks
 from orchestra.control.controllers.storage.ephemeral_volumes import EphemeralVolumesReconciler
 from orchestra.control.controllers.storage.storage_classes import StorageClassesReconciler
 from orchestra.control.controllers.system_objects import SystemObjectsReconciler
@@ -45,6 +41,12 @@ from orchestra.control.controllers.workloads.daemon_sets import DaemonSetReconci
 from orchestra.control.controllers.workloads.deployments import DeploymentReconciler
 from orchestra.control.controllers.workloads.replica_sets import ReplicasReconciler
 from orchestra.control.controllers.workloads.stateful_sets import StatefulSetReconciler
+from orchestra.features.ingress.control.ingress_class import IngressClassReconciler
+from orchestra.features.load_balancers.reconciler import LoadBalancersReconciler
+from orchestra.features.volume_copies.control import volume_copies
+from orchestra.features.volume_copies.control.command_locks import CommandLocks
+from orchestra.informers.change_detection import NO_PART
+from orchestra.informers.first_use import FirstUse
 from orchestra.objects.definition_status import is_migrating
 from orchestra.objects.devices import BY_RESOURCE_CLAIM, index_keys
 from orchestra.objects.findings.missing_data import of_claim
@@ -70,8 +72,6 @@ from orchestra.objects.pods.trust_bundles import API_SERVER_SIGNER, mounts_api_s
 from orchestra.objects.volumes import is_mirrored, node_of, snapshots
 from orchestra.objects.volumes.csi import is_csi
 from orchestra.objects.volumes.folder_records import RECORDS
-from orchestra.store.change_detection import NO_PART
-from orchestra.store.informer.first_use import FirstUse
 
 
 def declare_controllers(group: ControllerGroup) -> None:
@@ -175,7 +175,7 @@ def _storage(group: ControllerGroup) -> None:
 
     @group.on_demand("volume-mirrors", first_use().of(PERSISTENT_VOLUME, is_mirrored))
     def volume_mirrors() -> Factory[Actor]:
-        from orchestra.control.controllers.storage.mirrors.reconciler import MirrorsReconciler
+        from orchestra.features.drbd.control.reconciler import MirrorsReconciler
 
         return lambda: Controller("volume-mirrors", MirrorsReconciler(context, group.why_unplaced), workers)
 
@@ -209,7 +209,7 @@ def _storage(group: ControllerGroup) -> None:
 
     @group.on_demand("volume-snapshots", snapshots_or_clones)
     def volume_snapshots() -> Factory[Runnable]:
-        from orchestra.control.controllers.storage.snapshots.controllers import run
+        from orchestra.features.volume_copies.control.snapshots.controllers import run
 
         return lambda: partial(run, context, locks.run)
 
@@ -227,13 +227,13 @@ def _on_demand(group: ControllerGroup) -> None:
 
     @group.on_demand("sleep", group.scale_to_zero_index.has_workloads)
     def scale_to_zero() -> Factory[Runnable]:
-        from orchestra.control.controllers.scale_to_zero.controller import run
+        from orchestra.features.scale_to_zero.controller import run
 
         return lambda: partial(run, context, group.scale_to_zero_index, group.service_use)
 
     @group.on_demand("published-ports", first_use().of(SERVICE, publishes_ports))
     def published_ports() -> Factory[Actor]:
-        from orchestra.control.controllers.published_ports.reconciler import PublishedPortsReconciler
+        from orchestra.features.published_ports.control.reconciler import PublishedPortsReconciler
 
         return lambda: Controller(
             "published-ports", PublishedPortsReconciler(context, group.published_ports), 2

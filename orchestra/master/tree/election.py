@@ -8,6 +8,7 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.members import Members
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import Clock
 from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
@@ -19,7 +20,6 @@ from orchestra.master.leader_handover import transfer_when_unreachable
 from orchestra.master.tree.control_plane import start_standby, start_term
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.kv.election import LeaderElection, LeaderTerm
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("control-plane")
 

@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING
 from orchestra.aio.actor import Actor, Factory, OnDemand, Runnable
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.backup_ledger import LedgerParts
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.insight.service import InsightLeader
-from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.features.backups.api.ledger import LedgerParts
+from orchestra.features.backups.control.saved_flags import keep_saved
+from orchestra.features.component_metrics.services import MetricsServices
+from orchestra.features.diagnosis.control.saved_history import SavedHistory
+from orchestra.features.diagnosis.control.service import InsightLeader
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.maintenance.control.setup import create_drainer, rebalancer, reboots_controller
+from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.control_plane import ControlPlane
-from orchestra.master.leader.api_endpoints import MasterEndpoints
-from orchestra.master.leader.component_metrics.services import MetricsServices
-from orchestra.master.leader.maintenance import create_drainer, rebalancer, reboots_controller
-from orchestra.master.leader.saved_history import SavedHistory
 from orchestra.master.parts import MasterParts
-from orchestra.master.saved_flags import keep_saved
 from orchestra.master.settings import host_of
 from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.findings.missing_data import GoodBackup
@@ -32,10 +32,10 @@ from orchestra.store.mvcc.model import Range
 
 if TYPE_CHECKING:
     from orchestra.aio.prometheus import Metrics
-    from orchestra.master.backups.coverage.service import Coverage
-    from orchestra.master.backups.enabling.switch import BackupSwitch
-    from orchestra.master.backups.recovery.runner import RecoveryRunner
-    from orchestra.master.backups.reporting import BackupReporter
+    from orchestra.features.backups.control.coverage.service import Coverage
+    from orchestra.features.backups.control.enabling.switch import BackupSwitch
+    from orchestra.features.backups.control.recovery.runner import RecoveryRunner
+    from orchestra.features.backups.control.reporting import BackupReporter
 
 # How long the overview waits for the sign-in provider.
 _PROVIDER_SECONDS = 5
@@ -72,7 +72,7 @@ class MasterServices:
         services = self._metrics_services = MetricsServices(plane.informers)
 
         def component_metrics() -> Factory[Runnable]:
-            from orchestra.master.leader.component_metrics.ports import ComponentPorts
+            from orchestra.features.component_metrics.ports import ComponentPorts
 
             ports = partial(ComponentPorts, self._parts, plane)
             return lambda: partial(ports().run, services.components.values(), services.changed)
@@ -97,7 +97,7 @@ class MasterServices:
         if (autoscaler_settings := parts.live.value.maintenance.node_autoscaler) is not None:
 
             def node_autoscaler() -> Factory[Runnable]:
-                from orchestra.master.leader.node_autoscaler import create_node_autoscaler
+                from orchestra.features.node_autoscaler.setup import create_node_autoscaler
 
                 return lambda: lambda: create_node_autoscaler(backend, autoscaler_settings, plane).run()
 
@@ -106,7 +106,7 @@ class MasterServices:
         start("insight", partial(self._run_insight, plane))
 
         def component_endpoints() -> Factory[Actor]:
-            from orchestra.control.controllers.network.component_endpoints import (
+            from orchestra.features.component_metrics.endpoints import (
                 ComponentEndpointsReconciler,
                 MasterAddresses,
             )
@@ -218,8 +218,8 @@ class MasterServices:
         return {each.name: each.peer_addresses for each in self._backend.members.list_members().members}
 
     async def _backup_reporter(self) -> "BackupReporter":
-        await import_in_thread("orchestra.master.backups.reporting")
-        from orchestra.master.backups.reporting import BackupReporter
+        await import_in_thread("orchestra.features.backups.control.reporting")
+        from orchestra.features.backups.control.reporting import BackupReporter
 
         backend = self._backend
         return BackupReporter(
@@ -233,8 +233,8 @@ class MasterServices:
         )
 
     async def _backup_switch(self) -> "BackupSwitch":
-        await import_in_thread("orchestra.master.backups.enabling.switch")
-        from orchestra.master.backups.enabling.switch import BackupSwitch
+        await import_in_thread("orchestra.features.backups.control.enabling.switch")
+        from orchestra.features.backups.control.enabling.switch import BackupSwitch
 
         backend = self._backend
         masters = None
@@ -245,8 +245,8 @@ class MasterServices:
         return BackupSwitch(backend.store, backend.cluster_id(), backend.gate.keys, has_flags, masters)
 
     async def _recoverer(self) -> "RecoveryRunner":
-        await import_in_thread("orchestra.master.backups.recovery.runner")
-        from orchestra.master.backups.recovery.runner import RecoveryRunner
+        await import_in_thread("orchestra.features.backups.control.recovery.runner")
+        from orchestra.features.backups.control.recovery.runner import RecoveryRunner
 
         if self._recovery is None:
             backend = self._backend
@@ -262,8 +262,8 @@ class MasterServices:
         return self._recovery
 
     async def _backup_coverage(self) -> "Coverage":
-        await import_in_thread("orchestra.master.backups.coverage.service")
-        from orchestra.master.backups.coverage.service import Coverage
+        await import_in_thread("orchestra.features.backups.control.coverage.service")
+        from orchestra.features.backups.control.coverage.service import Coverage
 
         self._coverage = self._coverage or Coverage(self._parts.server.backups)
         return self._coverage

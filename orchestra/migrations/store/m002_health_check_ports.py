@@ -1,11 +1,11 @@
 """0.3.0 did not reserve a Service's healthCheckNodePort, so another Service could get the same port."""
 
+from orchestra.apiserver.allocators.node_ports import port_key, port_owner
 from orchestra.migrations.store.migration import Migration, OldStore, is_absent, is_unchanged
 from orchestra.objects.kinds import SERVICE
 from orchestra.objects.validation.services import has_health_check
 from orchestra.pb import core
 from orchestra.store.mvcc.model import KeyValue, Put, Txn
-from orchestra.store.objects.allocators.node_ports import port_key, port_owner
 
 
 async def reserve_ports(store: OldStore) -> None:

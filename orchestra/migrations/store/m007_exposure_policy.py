@@ -7,6 +7,7 @@ once it has the policy, so every migration that a master must wait for has a low
 from collections.abc import Collection
 from dataclasses import replace
 
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.migrations.store.migration import Migration, OldStore, is_absent
 from orchestra.objects.exposure.nodes import NodePlace, place_of
 from orchestra.objects.exposure.policy import (
@@ -24,7 +25,6 @@ from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import networking
 from orchestra.store.mvcc.model import Put
-from orchestra.store.objects.encoding import encode_for_storage
 
 
 def inherited_policy(nodes: Collection[NodePlace], youngest_seconds: int = 0) -> dict[str, str]:

@@ -7,14 +7,14 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import encode_for_storage
+from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.objects.kinds import Kind, ObjectT
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.pb import PARSE_ERRORS
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Put, Range
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import encode_for_storage
-from orchestra.store.objects.guarded_store import GuardedStore
 
 # The objects of one page are written concurrently, so that they share a sync of the log.
 _PAGE_SIZE: Final = 100

@@ -3,6 +3,8 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.base.log import get_logger
 from orchestra.migrations.store import (
     m001_cluster_ips,
@@ -19,8 +21,6 @@ from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.store.mvcc.model import Range
 from orchestra.store.mvcc.store_format import FORMAT_KEY, checked_format, put_format
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("master")
 

@@ -4,7 +4,7 @@ All custom objects share one protobuf class, `pb.custom.CustomObject`. The schem
 columns and conversion of a custom kind are in its `CustomDefinition`, which has a `CustomVersion` for each
 API version.
 
-Start reading at `definition.py` and `version.py`. The package does no I/O: `orchestra.store.objects.custom`
+Start reading at `definition.py` and `version.py`. The package does no I/O: `orchestra.apiserver.custom`
 reads and writes the objects, and calls conversion webhooks.
 """
 

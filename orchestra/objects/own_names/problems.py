@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
+from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import ApiObject

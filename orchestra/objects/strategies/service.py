@@ -81,7 +81,7 @@ _AFFINITY_SECONDS_DEFAULT = 10_800
 
 
 class ServiceStrategy(Strategy[core.Service]):
-    """Cluster IPs and node ports are allocated later in the write, by `orchestra.store.objects.allocators`.
+    """Cluster IPs and node ports are allocated later in the write, by `orchestra.apiserver.allocators`.
     An update that omits them keeps the allocated values.
     """
 

@@ -143,7 +143,7 @@ def _validate_replication(errors: FieldErrors, parameters: Mapping[str, str]) ->
     if not parameters.keys() - {REPLICATION_PARAMETER, *REPLICATED_PARAMETERS}:
         # Each master creates the built-in classes, and should not load the module below for them.
         return
-    from orchestra.objects.volumes.mirrors import REPLACE_SECONDS, VERIFY_SECONDS
+    from orchestra.objects.volumes.drbd import REPLACE_SECONDS, VERIFY_SECONDS
 
     for name in (REPLACE_SECONDS, VERIFY_SECONDS):
         if name not in parameters:

@@ -225,7 +225,7 @@ def why_not_provisioned(claim: storage.PersistentVolumeClaim, storage_class: sto
 
 def why_too_large_to_mirror(claim: storage.PersistentVolumeClaim) -> str:
     """Returns the limit on the size of a mirrored volume if a claim exceeds it, and otherwise ""."""
-    from orchestra.objects.volumes.mirrors import SIZE_MAX
+    from orchestra.objects.volumes.drbd import SIZE_MAX
 
     is_too_large = volumes.storage_bytes(claim.spec.resources.requests) > SIZE_MAX
     return f"a mirrored volume can have at most {SIZE_MAX >> 30}Gi" if is_too_large else ""

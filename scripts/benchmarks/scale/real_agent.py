@@ -13,8 +13,8 @@ from collections.abc import AsyncIterator, Iterator
 from ipaddress import IPv4Network
 
 from orchestra.aio.rpc.contract import Context, Method
-from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import WEB_KEEPALIVE
+from orchestra.aio.rpc.native.server import Http2Server
 from orchestra.control.agents.delivery.shared_chunks import Chunk, SharedEntry, TablePosition
 from orchestra.control.agents.heartbeat_intervals import pace_of
 from orchestra.control.controllers.network.plans.endpoint_slices import (

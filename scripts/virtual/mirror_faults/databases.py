@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO, NamedTuple
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from scripts.virtual import image
 
 # Runs one SQL statement, and returns its result as one line. Raises: OSError.
@@ -172,7 +172,7 @@ def manifests(system: Path) -> list[Manifest]:
         "volumeBindingMode": "WaitForFirstConsumer",
         "parameters": {
             volumes.REPLICATION_PARAMETER: volumes.SYNCHRONOUS,
-            mirrors.REPLACE_SECONDS: str(REPLACE_SECONDS),
+            drbd.REPLACE_SECONDS: str(REPLACE_SECONDS),
         },
     }
     user, group = _postgres_user(system)

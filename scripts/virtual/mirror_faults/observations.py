@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from orchestra.objects import volumes
 from orchestra.objects.codec import from_json
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.pb import storage
 from scripts.virtual.machine import Machine
 from scripts.virtual.mirror_cluster import MirrorCluster
@@ -21,7 +21,7 @@ class Volume(NamedTuple):
     """A mirrored volume, as the master has it."""
 
     primary: str
-    mirror: mirrors.Mirror
+    mirror: drbd.Mirror
     # Why the volume is not redundant, or "".
     problem: str
     # The volume's home folder on each node.
@@ -30,12 +30,12 @@ class Volume(NamedTuple):
     @property
     def mount_point(self) -> str:
         """Where the primary mounts the file system."""
-        return f"{self.home}/{mirrors.MOUNT_FOLDER}"
+        return f"{self.home}/{drbd.MOUNT_FOLDER}"
 
     @property
     def image(self) -> str:
         """The file with a node's copy."""
-        return f"{self.home}/{mirrors.MIRROR_FOLDER}/image"
+        return f"{self.home}/{drbd.MIRROR_FOLDER}/image"
 
     def minor(self, node: str) -> int:
         """Returns the number of a node's DRBD device, which is its port. Raises: KeyError without a link."""
@@ -60,8 +60,8 @@ def read_volumes(cluster: MirrorCluster) -> dict[str, Volume]:
         if volumes.is_mirrored(volume):
             found[volume.spec.claimRef.name] = Volume(
                 primary=volumes.node_of(volume),
-                mirror=mirrors.read_mirror(volume),
-                problem=mirrors.why_not_redundant(volume),
+                mirror=drbd.read_mirror(volume),
+                problem=drbd.why_not_redundant(volume),
                 home=f"{DATA_DIR}/{volumes.home_of(volume)}",
             )
     return found

@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Callable, Sequence
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.objects.volumes.copies import COPIES
 from scripts.harness.tour import Failed, expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
@@ -58,7 +58,7 @@ def cancel_conversion(cluster: MirrorCluster) -> str:
     _, home, _ = read_volume(cluster)
     cluster.partition(["a"], ["b"])
     volume_command(cluster, "convert", "--wait=false")
-    until("the nodes do not connect", lambda: mirrors.LINKING in read_volume(cluster)[2][volumes.MIRROR])
+    until("the nodes do not connect", lambda: drbd.LINKING in read_volume(cluster)[2][volumes.MIRROR])
     message = volume_command(cluster, "cancel")
     cluster.heal()
     until("the clean-up does not end", lambda: volumes.COPY_NODES not in read_volume(cluster)[2])
@@ -163,12 +163,12 @@ def promote_outdated_copy(cluster: MirrorCluster) -> str:
     node, home, _ = read_volume(cluster)
     peer = read_peer(cluster)
     cluster.partition([node], [peer])
-    until("the link stays up", lambda: mirrors.IN_SYNC not in read_volume(cluster)[2][volumes.MIRROR])
+    until("the link stays up", lambda: drbd.IN_SYNC not in read_volume(cluster)[2][volumes.MIRROR])
     on_primary(cluster, "echo >data/lost && sync data/lost data/")
     cluster.partition([node], cluster.masters)
     until(
         "the volume does not name the command",
-        lambda: f"replica --to {peer}" in read_volume(cluster)[2][mirrors.DEGRADED],
+        lambda: f"replica --to {peer}" in read_volume(cluster)[2][drbd.DEGRADED],
     )
     message = volume_command(cluster, "restore", "replica", "--to", peer)
     images = cluster.machines[node].run(f"echo {home}/mirror-before-*")

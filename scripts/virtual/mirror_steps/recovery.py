@@ -9,9 +9,9 @@ import shutil
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from orchestra.base.restic.locating import require_restic
+from orchestra.features.backups.restic.locating import require_restic
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.mirror_faults.observations import Console
@@ -30,7 +30,7 @@ from tests.integration.sites_cluster import master_on
 _MASTER = "m1"
 # The class equals the built-in one, except that one step shortens its interval between comparisons.
 _CLASS = "mirrored-own"
-_DEFAULT_VERIFY_SECONDS = mirrors.DEFAULT_SECONDS[mirrors.VERIFY_SECONDS]
+_DEFAULT_VERIFY_SECONDS = drbd.DEFAULT_SECONDS[drbd.VERIFY_SECONDS]
 _CHECK_FILE = "md5sum -c data/random.md5"
 # The commands of "When the copies differ" in docs/how-to/mirrored-volumes.md.
 _RESCUE = """cp mirror/image /var/tmp/rescue
@@ -94,7 +94,7 @@ def _replace_class(cluster: MirrorCluster, verify_seconds: int = _DEFAULT_VERIFY
             "volumeBindingMode": "WaitForFirstConsumer",
             "parameters": {
                 volumes.REPLICATION_PARAMETER: volumes.SYNCHRONOUS,
-                mirrors.VERIFY_SECONDS: str(verify_seconds),
+                drbd.VERIFY_SECONDS: str(verify_seconds),
             },
         }
     )
@@ -137,7 +137,7 @@ def _on_peer(cluster: MirrorCluster, script: str) -> str:
 
 def _delete_overwritten(cluster: MirrorCluster) -> None:
     _on_peer(cluster, "rm -r overwritten")
-    until("the deleted data is still named", lambda: mirrors.OVERWRITTEN_ON not in read_volume(cluster)[2])
+    until("the deleted data is still named", lambda: drbd.OVERWRITTEN_ON not in read_volume(cluster)[2])
 
 
 def keep_damaged_copy(cluster: MirrorCluster) -> str:

@@ -7,7 +7,7 @@ acknowledged. The functions raise Failed and SubprocessError.
 import json
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from scripts.harness.tour import expect
 from scripts.virtual.mirror_cluster import MirrorCluster, until
 from scripts.virtual.node_machine import DATA_DIR
@@ -76,8 +76,8 @@ def wait_until_redundant(cluster: MirrorCluster) -> None:
 
     def is_redundant() -> bool:
         annotations = read_volume(cluster)[2]
-        is_in_sync = json.loads(annotations[volumes.MIRROR])["state"] == mirrors.IN_SYNC
-        return is_in_sync and mirrors.DEGRADED not in annotations
+        is_in_sync = json.loads(annotations[volumes.MIRROR])["state"] == drbd.IN_SYNC
+        return is_in_sync and drbd.DEGRADED not in annotations
 
     until("the volume is not redundant", is_redundant)
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from orchestra.store.objects import ObjectStore
+from orchestra.apiserver import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.rest_api import json_api, protobuf_api

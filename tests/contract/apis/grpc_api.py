@@ -8,8 +8,8 @@ import pytest
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, HTTP2
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
+from orchestra.apiserver import ObjectStore
 from orchestra.client import Client, Credentials
-from orchestra.store.objects import ObjectStore
 from tests.contract.apis.memory_sockets import unix_sockets_in_memory
 from tests.contract.apis.object_api import ObjectApi
 

@@ -7,6 +7,7 @@ from urllib.parse import quote, urlencode
 
 from orchestra.api.rest.formats import JSON, PROTOBUF, PROTOBUF_MAGIC
 from orchestra.api.rest.writing import PATCH_TYPES
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import API_ERRORS, ApiError, PreconditionFailed, Violation
 from orchestra.base.varint import read_varint
 from orchestra.client.types import ObjectList, WatchEvent
@@ -15,7 +16,6 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind, kind_of
 from orchestra.pb import autoscaling, meta
 from orchestra.pb.rest_v1_pb2 import Status, Unknown
-from orchestra.store.objects import ObjectStore
 from tests.contract.apis.object_api import ObjectApi
 from tests.unit.api.rest.asking import Rest
 

@@ -3,10 +3,10 @@
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 
+from orchestra.apiserver import ObjectStore, ObjectWatch
 from orchestra.client.types import ObjectList, WatchEvent
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import meta
-from orchestra.store.objects import ObjectStore, ObjectWatch
 from tests.contract.apis.object_api import ObjectApi
 
 

@@ -5,13 +5,13 @@ import json
 
 import pytest
 
+from orchestra.apiserver.verbs.patching import LAST_APPLIED
 from orchestra.base.errors import (
     Conflict,
     Invalid,
 )
 from orchestra.objects.kinds import DEPLOYMENT, Kind
 from orchestra.pb import core, meta
-from orchestra.store.objects.verbs.patching import LAST_APPLIED
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
     EVERY_KIND,

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.objects.codec import to_manifest
-from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.steps import own_labels
 from tests.manual_clock import ManualClock

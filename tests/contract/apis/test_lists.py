@@ -6,12 +6,12 @@ import json
 
 import pytest
 
+from orchestra.apiserver.lists.lister import CHUNK_KEYS
 from orchestra.base.errors import (
     BadRequest,
     Expired,
 )
 from orchestra.objects.kinds import POD, Kind
-from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.steps import (
     EVERY_KIND_ON_TWO_APIS,

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, Invalid, NotFound
 from orchestra.objects.codec import served_json, to_json
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.kinds import DEPLOYMENT, JOB, kind_of
-from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.object_api import ObjectApi
 from tests.contract.apis.rest_api import json_api, protobuf_api

@@ -5,12 +5,12 @@ import json
 import pytest
 
 from orchestra.aio.rpc.contract import CallError
+from orchestra.features.compose.api.deployers import claimed_deployers, format_record, verified_deployers
 from orchestra.objects.kinds import DEPLOYMENT, POD
 from orchestra.objects.pods.isolation import COMPOSE_FIELD_MANAGER, DEPLOYERS, DOCKER_SOCKET
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import apps, core
 from orchestra.pb import docker_socket_v1_pb2 as pb
-from orchestra.security.access.admission.deployers import claimed_deployers, format_record, verified_deployers
 from orchestra.security.auth.tokens import parse_join_string
 from tests.integration.access.test_rest import Rest
 from tests.waiting import until

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from orchestra.aio.rpc.contract import CallError
+from orchestra.apiserver.lists.continue_tokens import ListPosition
 from orchestra.base.errors import Expired
 from orchestra.client import Credentials
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import etcd_rpc_pb2 as etcd
 from orchestra.pb import insight_v1_pb2 as insight
-from orchestra.store.objects.lists.continue_tokens import ListPosition
 from tests.integration.access.test_rest import Rest, administrator
 from tests.waiting import until
 

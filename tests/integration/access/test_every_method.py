@@ -150,7 +150,7 @@ async def test_every_port_speaks_tls_1_3_and_only_the_apis_an_older_one(master):
 
 
 async def test_unauthenticated_connections_that_fill_a_port_yield_to_callers(tmp_path, monkeypatch):
-    monkeypatch.setattr("orchestra.aio.rpc.http2.sockets.CONNECTIONS_MAX", 6)
+    monkeypatch.setattr("orchestra.aio.rpc.native.sockets.CONNECTIONS_MAX", 6)
     async with secure_master(tmp_path) as master:
         ada = await master.user("ada")
         known = master.channel(ada)

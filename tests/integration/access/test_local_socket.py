@@ -14,8 +14,8 @@ import uvloop
 
 from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO
-from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.local_socket import Offer, connect_offered
+from orchestra.aio.rpc.native.channel import Http2Channel
 from orchestra.base.addresses import host_and_port
 from orchestra.base.errors import Unauthorized
 from orchestra.base.system.host_processes import trusted_uid

@@ -12,8 +12,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from orchestra.aio.rpc.web import CannotUpgrade
-from orchestra.api.rest import assembly
 from orchestra.client import Credentials
+from orchestra.master import routes as assembly
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.kinds import KINDS
 from orchestra.objects.network.gateways import GROUP as GATEWAY_API

@@ -8,7 +8,7 @@ from datetime import datetime
 
 import pytest
 
-from orchestra.master.backups.plan import backups_among
+from orchestra.features.backups.control.plan import backups_among
 from tests.integration.access.fake_clock import FakeClock
 from tests.integration.clusters import PATIENT
 from tests.integration.netns_cluster import NetnsCluster, until

@@ -11,8 +11,8 @@ from cryptography import x509
 
 from orchestra.api.requests.outbound import pools
 from orchestra.api.requests.outbound.pools import IDLE_CONNECTIONS_MAX
+from orchestra.apiserver.extension_client import ExtensionServer, FailureCause, RemoteError
 from orchestra.pb import admissionregistration, core, discovery, meta
-from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 from tests.integration.api_master import serving
 from tests.serving_certificates import AUTHORITY, made
 from tests.waiting import DEADLINE_SECONDS

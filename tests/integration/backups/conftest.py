@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from orchestra.cli.daemons.backup_flags import S3_FLAGS, location_of
 from orchestra.cli.flags import parse
+from orchestra.features.backups.commands.backup_flags import S3_FLAGS, location_of
 from tests.integration.installed_tools import program
 
 

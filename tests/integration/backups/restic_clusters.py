@@ -7,11 +7,11 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from orchestra.base.restic import locating
 from orchestra.client import Credentials
-from orchestra.master.backups.destinations import open_destination
-from orchestra.master.backups.job import BackupJob, ResticJob, run_in_child
-from orchestra.master.backups.plan import Backup
+from orchestra.features.backups.control.destinations import open_destination
+from orchestra.features.backups.control.job import BackupJob, ResticJob, run_in_child
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.restic import locating
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM
 from orchestra.pb.ledger_v1_pb2 import Ledger

@@ -9,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from orchestra.aio.rpc.contract import CallError
-from orchestra.api.grpc.backups import BACKUPS
 from orchestra.base.errors import Forbidden
 from orchestra.client.credentials import NO_CREDENTIALS
+from orchestra.features.backups.api.service import BACKUPS
 from orchestra.store.persistence.backup_archive import DataArchive
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError

@@ -4,7 +4,7 @@ import asyncio
 import os
 
 from orchestra.objects.kinds import POD
-from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
+from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from tests.conformance.claims import claim, volume
 from tests.conformance.place import pod, shell
 from tests.integration.backups.restic_clusters import PASSWORD, site_of

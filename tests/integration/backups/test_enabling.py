@@ -5,10 +5,10 @@ import json
 import pytest
 
 from orchestra.base.errors import Forbidden
-from orchestra.master.backups import encryption
-from orchestra.master.backups.enabling.record import read_record
-from orchestra.master.backups.progress import load_progress
-from orchestra.objects.volumes.project_files import FilesOrigin, origin_of, store_files
+from orchestra.features.backups.control import encryption
+from orchestra.features.backups.control.enabling.record import read_record
+from orchestra.features.backups.control.progress import load_progress
+from orchestra.features.compose.project_files import FilesOrigin, origin_of, store_files
 from orchestra.pb import core
 from orchestra.pb.ledger_v1_pb2 import BackupSetting, ChooseRequest
 from tests.integration.access.secure_master import NO_CREDENTIALS, files_with, secure_master, typed

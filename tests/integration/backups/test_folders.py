@@ -10,8 +10,8 @@ import pytest
 import pytest_asyncio
 
 from orchestra.base.errors import BadRequest
+from orchestra.features.compose.project_files import origin_of, store_files
 from orchestra.objects.kinds import POD, SECRET
-from orchestra.objects.volumes.project_files import origin_of, store_files
 from orchestra.pb.backups_v1_pb2 import VolumeInput
 from orchestra.pb.copies_v1_pb2 import SmallFile
 from tests.integration.backups import restic_clusters

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 
 from orchestra.client import Credentials
-from orchestra.master.backups.job import BackupJob, ResticJob
-from orchestra.master.backups.parts.image_layout import images_folder
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.worker import run_job
+from orchestra.features.backups.control.job import BackupJob, ResticJob
+from orchestra.features.backups.control.parts.image_layout import images_folder
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.worker import run_job
+from orchestra.images.records import PREFIX
 from orchestra.objects.volumes.backups import destination_files
 from orchestra.pb.ledger_v1_pb2 import Ledger
-from orchestra.store.image_records import PREFIX
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import DeleteRange, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed

@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from orchestra.master.backups.ledger import entries
-from orchestra.master.backups.progress import LEDGER_KEY
+from orchestra.features.backups.control.ledger import entries
+from orchestra.features.backups.control.progress import LEDGER_KEY
 from orchestra.objects.kinds import PERSISTENT_VOLUME
 from orchestra.objects.volumes.backups import backup_entry_for
 from orchestra.pb.ledger_v1_pb2 import Ledger

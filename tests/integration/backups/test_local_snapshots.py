@@ -2,8 +2,8 @@
 
 import shutil
 
+from orchestra.features.backups.control.local_snapshots import LocalSnapshots
 from orchestra.master import embedded_backend
-from orchestra.master.local_snapshots import LocalSnapshots
 from orchestra.store.mvcc.model import Put, Txn
 from orchestra.store.replication.member import Member
 from tests.integration.access.secure_master import files_with, secure_master, typed

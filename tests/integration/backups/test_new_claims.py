@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from orchestra.cli.main import run
-from orchestra.master.backups.restored_state import RESTORER
+from orchestra.features.backups.control.restored_state import RESTORER
 from orchestra.objects import volumes
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import EVENT, PERSISTENT_VOLUME, POD

@@ -7,14 +7,14 @@ import shutil
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic import keys
-from orchestra.base.restic.keys import Password
-from orchestra.master.backups import encryption
-from orchestra.master.backups.destinations import LocalFolder
-from orchestra.master.backups.enabling.passwords import StoredPasswords
-from orchestra.master.backups.job import Traffic
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.restic.repository import Repository
+from orchestra.features.backups.control import encryption
+from orchestra.features.backups.control.destinations import LocalFolder
+from orchestra.features.backups.control.enabling.passwords import StoredPasswords
+from orchestra.features.backups.control.job import Traffic
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.restic.repository import Repository
+from orchestra.features.backups.restic import keys
+from orchestra.features.backups.restic.keys import Password
 from tests.integration.access.secure_master import secure_master, typed
 from tests.integration.backups.restic_clusters import PASSWORD, SERIES, Backups
 from tests.integration.backups.test_enabling import enabling, said

@@ -7,10 +7,10 @@ import shutil
 import pytest
 import pytest_asyncio
 
-from orchestra.master.backups.recovery.locks import locked
-from orchestra.master.backups.restoring.history import SourceName
+from orchestra.features.backups.control.recovery.locks import locked
+from orchestra.features.backups.control.restoring.history import SourceName
 from orchestra.objects.kinds import POD
-from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
+from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from tests.integration.backups.restic_clusters import PASSWORD
 from tests.integration.backups.test_folders import mounted
 from tests.integration.compose.site import open_site

@@ -11,14 +11,14 @@ import urllib.request
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic.keys import Password
-from orchestra.base.restic.rest_server import serving
-from orchestra.master.backups.destinations import LocalFolder, open_destination
-from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.restic.gateway import Access, Gateway
-from orchestra.master.backups.restic.repository import Repository
-from orchestra.master.backups.worker import run_job
+from orchestra.features.backups.control.destinations import LocalFolder, open_destination
+from orchestra.features.backups.control.job import BackupJob, ResticJob, Traffic
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.restic.gateway import Access, Gateway
+from orchestra.features.backups.control.restic.repository import Repository
+from orchestra.features.backups.control.worker import run_job
+from orchestra.features.backups.restic.keys import Password
+from orchestra.features.backups.restic.rest_server import serving
 from orchestra.pb.restic_v1_pb2 import RestRequest, RestResponse
 from tests.integration.access.secure_master import secure_master, typed
 from tests.integration.backups.restic_clusters import DAYS, SERIES, Backups, remove_restic, site_of

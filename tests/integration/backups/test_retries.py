@@ -6,8 +6,8 @@ import socket
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import open_destination
-from orchestra.master.backups.s3.bucket import PART_BYTES
+from orchestra.features.backups.control.destinations import open_destination
+from orchestra.features.backups.control.s3.bucket import PART_BYTES
 from tests.integration.access.secure_master import typed
 from tests.integration.backups.bad_line import RANDOM_FAULTS, bad_line
 from tests.variants import exhaustive_except

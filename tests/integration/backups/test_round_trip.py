@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.cli.main import run
-from orchestra.master.backups.namespace_plan import STAGES, Stage
+from orchestra.features.backups.control.namespace_plan import STAGES, Stage
 from orchestra.objects.kinds import KINDS, POD
 from tests.integration.access.secure_master import secure_master
 from tests.integration.clusters import PATIENT_COMMAND

@@ -5,8 +5,8 @@ import json
 import aiohttp
 
 from orchestra.aio.prometheus import Metrics
+from orchestra.features.backups.control.progress import KEY
 from orchestra.hosts.local.addresses import free_ports
-from orchestra.master.backups.progress import KEY
 from orchestra.store.mvcc.model import Put, Range, Txn
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.scrapes import Scrape

@@ -8,14 +8,14 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Credentials
-from orchestra.master.backups.destinations import LocalFolder, open_destination
-from orchestra.master.backups.job import BackupJob, ResticJob, Traffic
-from orchestra.master.backups.ledger.problems import find_problems
-from orchestra.master.backups.parts.custody import Custody
-from orchestra.master.backups.parts.store_layout import store_folder
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.restoring.files import BackupSecrets, LocalBackup, decrypted
-from orchestra.master.backups.worker import run_job
+from orchestra.features.backups.control.destinations import LocalFolder, open_destination
+from orchestra.features.backups.control.job import BackupJob, ResticJob, Traffic
+from orchestra.features.backups.control.ledger.problems import find_problems
+from orchestra.features.backups.control.parts.custody import Custody
+from orchestra.features.backups.control.parts.store_layout import store_folder
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.restoring.files import BackupSecrets, LocalBackup, decrypted
+from orchestra.features.backups.control.worker import run_job
 from orchestra.objects.schedules import parse_schedule
 from orchestra.pb.ledger_v1_pb2 import BackUpRequest, Ledger
 from orchestra.store.mvcc.model import DeleteRange, Put, Txn

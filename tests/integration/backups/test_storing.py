@@ -14,15 +14,15 @@ from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import OrchestraError
 from orchestra.client import Credentials
-from orchestra.master.backups.destinations import open_destination
-from orchestra.master.backups.job import BackupJob, BackupOutcome, ResticJob
-from orchestra.master.backups.ledger.problems import find_problems
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.restic.layout import volumes_folder
-from orchestra.master.backups.restic.saving import ResticBackup
-from orchestra.master.backups.s3.bucket import PART_BYTES
-from orchestra.master.backups.settings import BucketAddress
-from orchestra.master.backups.worker import run_job
+from orchestra.features.backups.control.destinations import open_destination
+from orchestra.features.backups.control.job import BackupJob, BackupOutcome, ResticJob
+from orchestra.features.backups.control.ledger.problems import find_problems
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.restic.layout import volumes_folder
+from orchestra.features.backups.control.restic.saving import ResticBackup
+from orchestra.features.backups.control.s3.bucket import PART_BYTES
+from orchestra.features.backups.control.settings import BucketAddress
+from orchestra.features.backups.control.worker import run_job
 from orchestra.objects.schedules import parse_schedule
 from orchestra.pb.ledger_v1_pb2 import Ledger
 from orchestra.store.mvcc.model import Put, Range, Txn

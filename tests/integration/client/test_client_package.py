@@ -116,7 +116,7 @@ def test_the_wheel_has_all_that_the_client_imports(wheel: Path) -> None:
         return modules - sys.stdlib_module_names - {"orchestra", "typing_extensions"}
 
     # Only a server follows this import.
-    graph.remove_import(importer="orchestra.aio.rpc.engine", imported="orchestra.aio.rpc.http2.server")
+    graph.remove_import(importer="orchestra.aio.rpc.engine", imported="orchestra.aio.rpc.native.server")
     assert libraries("orchestra.client") == LIBRARIES.keys()
     assert set(LIBRARIES.values()) <= {each.name for each in requirements_of(wheel) if not each.marker}
     # Validation works without RE2, as on macOS.

@@ -60,7 +60,7 @@ def after_calls():
     vpn.list()
     in_child(client.version)
     client.version()
-    assert "orchestra.aio.rpc.http2.channel" not in sys.modules
+    assert "orchestra.aio.rpc.native.channel" not in sys.modules
 
 vpn = client.vpn
 in_child(client.version)
@@ -72,7 +72,7 @@ def beside_a_watch():
     assert "has forked" in error_of(lambda: next(watch))
     create("from-child")
     assert next_name(client.watch("configmaps", labels="test=fork")) == "from-child"
-    assert "orchestra.aio.rpc.http2.channel" in sys.modules
+    assert "orchestra.aio.rpc.native.channel" in sys.modules
     watch.close()
     client.close()
 

@@ -187,7 +187,7 @@ async def test_an_earlier_pull_does_not_undo_a_later_one(site):
 
 async def test_up_fails_with_the_cause(site, monkeypatch):
     for name in ("_CRASH_SECONDS", "_UNSCHEDULABLE_SECONDS", "_PORT_SECONDS"):
-        monkeypatch.setattr(f"orchestra.cli.compose.startup.{name}", 0.0)
+        monkeypatch.setattr(f"orchestra.features.compose.commands.startup.{name}", 0.0)
     sick = {"test": "echo no tables; false", "interval": "100ms", "retries": 1}
     cases = {
         "exits": (services(a=service("echo bad password; exit 7")), "Exited (7)\n  a-1 | bad password"),

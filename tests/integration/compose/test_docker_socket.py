@@ -15,7 +15,7 @@ import pytest
 import pytest_asyncio
 
 from orchestra.objects.kinds import POD
-from orchestra_agent.server.docker_socket.connections import CONNECTIONS_MAX
+from orchestra_agent.features.compose.docker_socket.connections import CONNECTIONS_MAX
 from scripts.installer.programs import TOOLS
 from tests.docker_engine import docker_engine, needs_docker
 from tests.images import busybox, layer, with_libraries

@@ -5,8 +5,8 @@ import re
 
 from playwright.async_api import expect
 
+from orchestra.features.ingress.model.exposing import addresses_of, port_of
 from orchestra.objects.kinds import INGRESS
-from orchestra.objects.network.exposing import addresses_of, port_of
 from tests.integration.dashboard.visits import MARKS, card, go, serious_faults, service, workload
 from tests.integration.haproxy.rig import Connection
 from tests.needs import needs

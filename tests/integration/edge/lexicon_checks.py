@@ -9,8 +9,8 @@ from unittest import mock
 
 from lexicon.config import ConfigResolver
 
-from orchestra.control.edge.certificates.dns01.lexicon_providers import load_provider_module
-from orchestra.objects.network.dns01 import dns_providers
+from orchestra.features.ingress.control.certificates.dns01.lexicon_providers import load_provider_module
+from orchestra.features.ingress.model.dns01 import dns_providers
 
 
 def check_the_library_has_every_provider_and_option_of_our_table():

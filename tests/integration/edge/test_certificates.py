@@ -12,9 +12,9 @@ import pytest
 import pytest_asyncio
 
 from orchestra.cli.main import run
+from orchestra.features.ingress.model.https import CERTIFICATE
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.objects.kinds import SECRET
-from orchestra.objects.network.https import CERTIFICATE
 from tests.integration.clusters import PATIENT, PATIENT_COMMAND, cluster_of
 from tests.integration.edge.pebble import free_ports, running
 from tests.needs import needs

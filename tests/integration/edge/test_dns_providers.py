@@ -12,9 +12,9 @@ import pytest
 import pytest_asyncio
 from aiohttp import web
 
-from orchestra.control.edge.certificates.acme_client import AcmeError, connect
-from orchestra.control.edge.certificates.dns01.contract import DnsError
-from orchestra.control.edge.certificates.dns01.nameservers import NameServers
+from orchestra.features.ingress.control.certificates.acme_client import AcmeError, connect
+from orchestra.features.ingress.control.certificates.dns01.contract import DnsError
+from orchestra.features.ingress.control.certificates.dns01.nameservers import NameServers
 from orchestra.security.pki.keys import new_key
 from tests.integration.edge import knot, pebble
 from tests.needs import needs

@@ -8,19 +8,19 @@ import yaml
 
 from orchestra.aio.actor import OnDemand
 from orchestra.aio.supervisor import Supervisor
-from orchestra.control.agents.feeds.routes import RouteFeed
+from orchestra.apiserver.bundled import bundled_definitions
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.edge.context import Edge
-from orchestra.control.edge.demand import EdgeDemand
 from orchestra.control.home.tracker import Home
+from orchestra.features.ingress.control.context import Edge
+from orchestra.features.ingress.control.demand import EdgeDemand
+from orchestra.features.ingress.control.route_feed import RouteFeed
 from orchestra.master.tree.control_plane import start_edge
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ENDPOINT_SLICE, NODE, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.gateways import GROUP
 from orchestra.pb import core, discovery, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.objects.bundled import bundled_definitions
 from scripts.harness.bundled_crds import gateway_crd
 from tests.contract.apis.grpc_api import grpc_api
 from tests.unit.control.controllers.cluster import World

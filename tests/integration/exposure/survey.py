@@ -5,7 +5,7 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from orchestra.objects.network.sites import MESH_PORT
-from orchestra.objects.network.wireguard.vpn import VPN_PORT
+from orchestra.objects.network.vpn import VPN_PORT
 from tests.integration.exposure import inventory
 from tests.integration.exposure.attempts import HTTPS_PORT, OPEN, Attempt, try_all
 from tests.integration.exposure.listing import Listing, is_in, read_listing

@@ -4,11 +4,11 @@ import signal
 import subprocess
 import sys
 
-from orchestra_agent.faults import own_process
+from orchestra_agent.features.chaos import own_process
 
 LATE_FREEZE = """
 import os, time
-from orchestra_agent.faults import own_process
+from orchestra_agent.features.chaos import own_process
 lifeline, holders_end = os.pipe()
 os.close(holders_end)
 own_process.freeze(lifeline, time.monotonic() + 3600)
@@ -26,6 +26,9 @@ def test_only_the_copiers_die_with_an_agent():
         process.stdout.readline()
         return process
 
-    with child("orchestra_agent.volumes.copier") as copier, child("orchestra_agent.faults.holder") as holder:
+    with (
+        child("orchestra_agent.features.volume_copies.copier") as copier,
+        child("orchestra_agent.features.chaos.holder") as holder,
+    ):
         own_process.kill_copiers()
     assert (copier.returncode, holder.returncode) == (-signal.SIGKILL, 0)

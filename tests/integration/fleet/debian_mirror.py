@@ -8,10 +8,10 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from orchestra.base.restic.locating import find_restic
-from orchestra.base.system.haproxy import find_haproxy
 from orchestra.base.system.portability import cpu_architecture
-from orchestra.base.system.wireguard import find_wireguard_go
+from orchestra.features.backups.restic.locating import find_restic
+from orchestra.features.ingress.model.haproxy_program import find_haproxy
+from orchestra.features.mesh.model.wireguard_program import find_wireguard_go
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.debian.programs import ARCHITECTURES
 from tests.unit.hosts.debian.signing import clear_signed, key

@@ -73,7 +73,7 @@ async def test_wheels_are_the_hosts_and_are_downloaded_once(needing, index, said
 async def test_only_a_wheel_without_the_dashboards_libraries_gets_a_warning(
     index, said, tmp_path, library, warnings
 ):
-    page = "orchestra/api/rest/dashboard/page"
+    page = "orchestra/features/dashboard/page"
     files = {"orchestra/__init__.py": "", f"{page}/index.html": "", f"{page}/{library}": ""}
     index("there")
     wheel = write_wheel(tmp_path, "orchestra-cluster", "1.0", files, ["there"])

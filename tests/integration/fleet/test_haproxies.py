@@ -10,20 +10,20 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system import haproxy as finding
 from orchestra.base.system.portability import cpu_architecture
-from orchestra.base.system.wireguard import FLEET_PROGRAM
+from orchestra.features.ingress.hosts.debian import HAPROXY
+from orchestra.features.ingress.hosts.fleet import ensure_haproxy
+from orchestra.features.ingress.hosts.haproxy_provider import HAProxyProvider
+from orchestra.features.ingress.model import haproxy_program as finding
+from orchestra.features.mesh.hosts.wireguard import ensure_wireguard
+from orchestra.features.mesh.model.wireguard_program import FLEET_PROGRAM
 from orchestra.hosts.debian.archive import DebianArchive
-from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
-from orchestra.hosts.fleet.haproxy import ensure_haproxy
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.sites.wireguard import ensure_wireguard
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.hosts.local.haproxy_provider import HAProxyProvider
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.machines import Machines
 from tests.needs import needs, needs_root, needs_sites

@@ -9,7 +9,7 @@ from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.progress import FleetProgress
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.objects.volumes.mirrors import Mirror, read_mirror
+from orchestra.objects.volumes.drbd import Mirror, read_mirror
 from tests.mirrored_volumes import RESYNCING, mirrored_volume
 from tests.needs import needs_root
 from tests.waiting import DEADLINE_SECONDS

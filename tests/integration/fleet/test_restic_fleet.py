@@ -9,18 +9,18 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic.locating import BUNDLE_EXECUTABLE_PATH
-from orchestra.hosts import restic
+from orchestra.features.backups.control.destinations import open_destination
+from orchestra.features.backups.hosts import provider
+from orchestra.features.backups.hosts.fleet import ensure_restic
+from orchestra.features.backups.restic.locating import BUNDLE_EXECUTABLE_PATH
 from orchestra.hosts.debian.archive import DebianArchive
 from orchestra.hosts.fleet.bundles import releases
 from orchestra.hosts.fleet.bundles.builder import BundleBuilder
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.restic import ensure_restic
 from orchestra.hosts.fleet.rolling_changes import copy_upgrade
 from orchestra.hosts.fleet.ssh.shell import SshPool
-from orchestra.master.backups.destinations import open_destination
 from tests.integration.backups.conftest import bucket  # noqa: F401
 from tests.integration.fleet.debian_mirror import Mirror
 from tests.integration.fleet.laptop import Laptop
@@ -44,7 +44,7 @@ BACKUP_FLAGS = {
 
 async def test_a_host_gets_debian_s_restic_and_without_any_keeps_its_working_backups(tmp_path, monkeypatch):
     monkeypatch.setenv("ORCHESTRA_CONDA_CHANNEL", "file:///nowhere")
-    monkeypatch.setattr(restic, "OWN_FOLDERS", ())
+    monkeypatch.setattr(provider, "OWN_FOLDERS", ())
     mirror = Mirror(tmp_path / "mirror", has_restic=True).archive
     away = DebianArchive((tmp_path / "away").as_uri())
     with Machines(tmp_path, 1) as machines:

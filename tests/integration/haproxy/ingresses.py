@@ -1,8 +1,8 @@
 """Serves Ingress objects with the rig's HAProxy, through the real translation and route table."""
 
-from orchestra.control.edge.ingress.problems import Problem
+from orchestra.features.ingress.control.ingresses.problems import Problem
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import FrontListener, host_key
+from orchestra_agent.features.ingress.haproxy.desired import FrontListener, host_key
 from tests.integration.haproxy.rig import PLAIN, SECURE, Rig
 from tests.unit.control.edge.ingress.translating import translate_all
 

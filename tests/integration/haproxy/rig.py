@@ -19,8 +19,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import Address, DesiredConfig, FrontListener, host_key
-from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController
+from orchestra_agent.features.ingress.haproxy.desired import Address, DesiredConfig, FrontListener, host_key
+from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
 from tests.waiting import until
 
 PLAIN = routes.Front(name="nodes/80", port=80)

@@ -9,7 +9,7 @@ from collections import Counter
 import grpc
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import FrontListener
+from orchestra_agent.features.ingress.haproxy.desired import FrontListener
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PLAIN, UPGRADE, host, rule
 from tests.unit.control.edge.ingress.passwords import HASHES, SLOW_HASH, password_secret

@@ -10,8 +10,8 @@ from orchestra.objects.exposure.entrances import ProxyEntrances
 from orchestra.objects.exposure.policy import Policy
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
+from orchestra_agent.features.ingress import relay
 from orchestra_agent.network.exposure.state import ExposureView
-from orchestra_agent.network.ingress import relay
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PLAIN, SECURE, Connection, Rig, backend, host, read_message, rule
 from tests.unit.control.edge.ingress.translating import global_settings

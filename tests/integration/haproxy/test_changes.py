@@ -8,9 +8,9 @@ import stat
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import FrontListener
-from orchestra_agent.network.ingress.haproxy.global_sections import OLD_WORKERS_MAX
-from orchestra_agent.network.ingress.haproxy.proxy import ProxyError
+from orchestra_agent.features.ingress.haproxy.desired import FrontListener
+from orchestra_agent.features.ingress.haproxy.global_sections import OLD_WORKERS_MAX
+from orchestra_agent.features.ingress.haproxy.proxy import ProxyError
 from tests.integration.haproxy.rig import (
     EXACT,
     PATTERN,

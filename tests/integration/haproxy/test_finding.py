@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from orchestra.base.system import haproxy
+from orchestra.features.ingress.model import haproxy_program
 from orchestra.hosts.doctor.edge import haproxy_version_findings
 
 
@@ -14,13 +14,13 @@ def add_program(folder: Path, version: str) -> None:
 
 def test_the_bundled_one_comes_first_and_an_untested_one_last(tmp_path, monkeypatch):
     def version_and_problems():
-        found = haproxy.find_haproxy()
+        found = haproxy_program.find_haproxy()
         return found.version, [each.problem for each in haproxy_version_findings(found, "a remedy")]
 
     monkeypatch.setenv("PATH", f"{tmp_path}/first:{tmp_path}/second")
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setattr(haproxy, "SYSTEM_FOLDERS", ())
-    monkeypatch.setattr(haproxy, "FLEET_FOLDER", str(tmp_path / "opt"))
+    monkeypatch.setattr(haproxy_program, "SYSTEM_FOLDERS", ())
+    monkeypatch.setattr(haproxy_program, "FLEET_FOLDER", str(tmp_path / "opt"))
 
     add_program(tmp_path / "first", "9.0")
     version, (problem,) = version_and_problems()

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from orchestra.objects.network.route_revisions import unguard_rules
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.pb import core
 from tests.integration.haproxy import tls_peers
 from tests.integration.haproxy.rig import PLAIN, read_message

@@ -11,7 +11,7 @@ import re
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import FrontListener, backends_of
+from orchestra_agent.features.ingress.haproxy.desired import FrontListener, backends_of
 from tests.integration.haproxy.rig import Message, Rig, host, rule
 from tests.unit.control.edge.ingress.translating import translate_all
 from tests.unit.fuzz.ingress_proxy import targets

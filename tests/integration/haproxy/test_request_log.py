@@ -13,14 +13,14 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.clock import SystemClock
-from orchestra.objects.ingress.access_logs import VARIABLES
+from orchestra.features.ingress.model.annotations.access_logs import VARIABLES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.global_sections import ADMIN_SOCKET
-from orchestra_agent.network.ingress.haproxy.proxy import HAProxyController
-from orchestra_agent.network.ingress.haproxy.request_log.follower import RecordFollower
-from orchestra_agent.network.ingress.monitoring import busy_routes
-from orchestra_agent.network.ingress.monitoring.monitor import RouteMonitor
+from orchestra_agent.features.ingress.haproxy.global_sections import ADMIN_SOCKET
+from orchestra_agent.features.ingress.haproxy.proxy import HAProxyController
+from orchestra_agent.features.ingress.haproxy.request_log.follower import RecordFollower
+from orchestra_agent.features.ingress.monitoring import busy_routes
+from orchestra_agent.features.ingress.monitoring.monitor import RouteMonitor
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import PATTERN, backend, host, read_message, rule
 from tests.integration.haproxy.test_access import BASIC, login

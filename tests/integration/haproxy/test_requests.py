@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import FrontListener
+from orchestra_agent.features.ingress.haproxy.desired import FrontListener
 from tests.integration.haproxy.rig import EXACT, PATTERN, PLAIN, SECURE, Rig, backend, host, pem, rule
 from tests.waiting import until
 

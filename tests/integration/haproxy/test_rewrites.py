@@ -4,7 +4,7 @@ The expected values for annotations are those of nginx 1.22, except where that s
 `..`, a `$request_uri` whose question mark is encoded, and a Location that ends at a line break.
 """
 
-from orchestra.control.edge.route_table.ranking import rank_rule, with_path_pattern
+from orchestra.features.ingress.control.route_table.ranking import rank_rule, with_path_pattern
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import Rig, host, rule

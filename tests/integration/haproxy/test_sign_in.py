@@ -7,7 +7,7 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.browser_sign_in import tickets
+from orchestra.features.sign_in.model import tickets
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import SECURE, UPGRADE, host, pem, read_message, rule

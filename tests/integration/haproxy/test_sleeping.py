@@ -11,17 +11,17 @@ import pytest
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.masters.session.outbox import AgentOutbox
-from orchestra_agent.network.ingress.endpoints import NodeRoutingFacts, endpoints, scale_to_zero_backends
-from orchestra_agent.network.ingress.haproxy.desired import (
+from orchestra_agent.features.ingress.endpoints import NodeRoutingFacts, endpoints, scale_to_zero_backends
+from orchestra_agent.features.ingress.haproxy.desired import (
     Address,
     DesiredConfig,
     FrontListener,
     host_key,
     service_ports,
 )
-from orchestra_agent.network.ingress.sleeping import SleepingRoutes
-from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+from orchestra_agent.features.ingress.sleeping import SleepingRoutes
+from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
+from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration.haproxy.rig import PLAIN, SECURE, UPGRADE, Rig, backend, host, pem, rule

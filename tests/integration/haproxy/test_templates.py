@@ -1,6 +1,6 @@
 """Headers with nginx's variables, in a real HAProxy."""
 
-from orchestra.objects.network.route_templates import template_from_nginx
+from orchestra.features.ingress.model.route_templates import template_from_nginx
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import host, rule

@@ -12,11 +12,11 @@ import h2.events
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener
-from orchestra_agent.network.ingress.haproxy.folder import ConfigFolder
-from orchestra_agent.network.ingress.haproxy.plan import ProxyPlanner
-from orchestra_agent.network.ingress.haproxy.state import fresh_state
-from orchestra_agent.network.ingress.haproxy.system_ca import system_bundle
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener
+from orchestra_agent.features.ingress.haproxy.folder import ConfigFolder
+from orchestra_agent.features.ingress.haproxy.plan import ProxyPlanner
+from orchestra_agent.features.ingress.haproxy.state import fresh_state
+from orchestra_agent.features.ingress.haproxy.system_ca import system_bundle
 from tests.integration.haproxy.ingresses import serve
 from tests.integration.haproxy.rig import (
     PLAIN,

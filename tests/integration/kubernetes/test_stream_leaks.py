@@ -8,7 +8,7 @@ import gc
 
 import pytest
 
-from orchestra.aio.rpc.http2.tls import TlsTransport
+from orchestra.aio.rpc.native.tls import TlsTransport
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.channels import StreamChannel
 from tests.integration.access.secure_master import secure_master

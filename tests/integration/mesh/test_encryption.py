@@ -12,7 +12,7 @@ from pathlib import Path
 from orchestra.base.addresses import MIRROR_PORTS
 from orchestra.hosts.services.layout import AGENT, ServiceLayout
 from orchestra.objects.exposure.policy import ROUTED_NETWORKS
-from orchestra_agent.network.mesh import keys
+from orchestra_agent.features.mesh import keys
 from scripts.site_network.capture import Capture
 from scripts.site_network.layout import Lan, PublicMachine
 from scripts.site_network.network import router_of

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from orchestra.control.agents.mesh.placement import Location
+from orchestra.features.mesh.control.placement import Location
 from orchestra.objects.network.sites import MESH_PORT, SITE_LABEL, UPLINK_ANNOTATION
 from scripts.site_network import name_server
 from scripts.site_network.layout import Lan, PublicMachine

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.base.system.wireguard import find_wireguard_go
+from orchestra.features.mesh.model.wireguard_program import find_wireguard_go
+from orchestra_agent.features.mesh import userspace_device
+from orchestra_agent.features.mesh.device import WireGuardDevice
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.mesh import userspace_device
-from orchestra_agent.network.mesh.device import WireGuardDevice
 from tests.needs import needs_sites
 from tests.waiting import until_blocking
 

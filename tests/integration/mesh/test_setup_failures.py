@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.features.mesh.context import MeshContext
+from orchestra_agent.features.mesh.node_mesh import NodeMesh
 from orchestra_agent.network import devices
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.mesh.context import MeshContext
-from orchestra_agent.network.mesh.node_mesh import NodeMesh
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.settings import AgentSettings
 from scripts.site_network.layout import Lan

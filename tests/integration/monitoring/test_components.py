@@ -10,7 +10,7 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics, serve_metrics
 from orchestra.client import Client
-from orchestra.master.leader.component_metrics.ports import listening_hosts
+from orchestra.features.component_metrics.ports import listening_hosts
 from orchestra.master.settings import MasterSettings
 from orchestra.objects import intstr
 from orchestra.objects.components import (

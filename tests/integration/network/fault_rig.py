@@ -16,8 +16,8 @@ from ipaddress import ip_network
 
 from orchestra.linux.ip import IpNetwork
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra_agent.network.faults.injection import PacketFault
-from orchestra_agent.network.faults.rules import Scope
+from orchestra_agent.features.chaos.network.injection import PacketFault
+from orchestra_agent.features.chaos.network.rules import Scope
 from orchestra_agent.network.kernel import netns
 from tests.waiting import until_blocking
 

@@ -13,9 +13,9 @@ import pytest
 
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.pb import core, discovery
+from orchestra_agent.features.load_balancers import advertisements
+from orchestra_agent.features.load_balancers.announcer import Announcer
 from orchestra_agent.network.kernel import netns
-from orchestra_agent.network.load_balancer import advertisements
-from orchestra_agent.network.load_balancer.announcer import Announcer
 from orchestra_agent.network.node_exposure import read_machine
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from orchestra_agent.daemon.cleanup import remove_network
+from orchestra_agent.features.drbd.firewall import Link, LinkFirewall, iptables_matches
 from orchestra_agent.network.addressing.layout import POD_DEVICE_PREFIX
 from orchestra_agent.network.kernel import netns
 from orchestra_agent.network.netfilter import iptables
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mirrors.firewall import Link, LinkFirewall, iptables_matches
 from tests.needs import needs, needs_pod_network
 from tests.unit.agents.network.test_deciders import LAYOUT
 from tests.waiting import DEADLINE_SECONDS

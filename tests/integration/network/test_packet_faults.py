@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra_agent.network.faults.injection import PacketFault, remove_rules
-from orchestra_agent.network.faults.rules import Scope
+from orchestra_agent.features.chaos.network.injection import PacketFault, remove_rules
+from orchestra_agent.features.chaos.network.rules import Scope
 from orchestra_agent.network.kernel import netns
 from tests.integration.network.fault_rig import (
     PATIENCE_SECONDS,
@@ -212,8 +212,8 @@ _APPLY_AND_DIE = """
 import os, sys
 from ipaddress import ip_network
 from orchestra.pb.faults_v1_pb2 import FaultSpec
-from orchestra_agent.network.faults.injection import PacketFault
-from orchestra_agent.network.faults.rules import Scope
+from orchestra_agent.features.chaos.network.injection import PacketFault
+from orchestra_agent.features.chaos.network.rules import Scope
 scope = Scope([ip_network(sys.argv[1])])
 PacketFault("partition", FaultSpec(kind=FaultSpec.PARTITION), scope, 0.5).apply()
 PacketFault("delay", FaultSpec(kind=FaultSpec.DELAY, delay_ms=3_600_000), scope, None).apply()

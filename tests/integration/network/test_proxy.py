@@ -21,7 +21,7 @@ from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import core
 from orchestra_agent.daemon.cleanup import stop_leftovers
 from orchestra_agent.daemon.reset import reset
-from orchestra_agent.network.ingress.manifest import PROXY_USER_ID
+from orchestra_agent.features.ingress.manifest import PROXY_USER_ID
 from orchestra_agent.network.kernel.sockets import bind_error
 from scripts.harness.load import Caller, Load, ask
 from scripts.installer.programs import TOOLS

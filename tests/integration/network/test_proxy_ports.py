@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.ports import PortAssignment, PortChooser
+from orchestra_agent.features.ingress.ports import PortAssignment, PortChooser
 from tests.needs import needs_root
 
 pytestmark = needs_root

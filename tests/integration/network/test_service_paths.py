@@ -9,9 +9,9 @@ import aiohttp
 import pytest
 
 from orchestra.objects.kinds import ENDPOINTS, NETWORK_POLICY, NODE, POD
-from orchestra_agent.network.load_balancer import health_ports
-from orchestra_agent.network.load_balancer.health_ports import HealthPorts
-from orchestra_agent.network.load_balancer.health_state import ServiceHealth
+from orchestra_agent.network.health_checks import health_ports
+from orchestra_agent.network.health_checks.health_ports import HealthPorts
+from orchestra_agent.network.health_checks.health_state import ServiceHealth
 from tests.conformance.place import Place, container, pod
 from tests.integration.clusters import cluster_of
 from tests.needs import needs_pod_network

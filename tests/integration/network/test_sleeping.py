@@ -15,6 +15,10 @@ import pytest
 from orchestra.linux.rtnetlink import Rtnetlink
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, WAKES
 from orchestra.pb import core, discovery
+from orchestra_agent.features.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
+from orchestra_agent.features.scale_to_zero.packet_holder import PacketHolder
+from orchestra_agent.features.scale_to_zero.packet_queue import PacketQueue
+from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
 from orchestra_agent.network import devices
 from orchestra_agent.network.kernel import netns
@@ -22,10 +26,6 @@ from orchestra_agent.network.netfilter import nftables
 from orchestra_agent.network.netfilter.kernel_services import KernelServices
 from orchestra_agent.network.routing.device_repair import KernelSnapshot
 from orchestra_agent.network.routing.peers import PeerRoutes
-from orchestra_agent.network.scale_to_zero.held_packets import SERVICE_PACKETS_MAX
-from orchestra_agent.network.scale_to_zero.packet_holder import PacketHolder
-from orchestra_agent.network.scale_to_zero.packet_queue import PacketQueue
-from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 from tests.integration import netns_cluster

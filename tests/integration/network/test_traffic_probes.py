@@ -10,8 +10,8 @@ import pytest
 
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed, Unavailable
 from orchestra.client import Client
-from orchestra.objects.faults.traffic import Traffic
 from orchestra.objects.kinds import POD
+from orchestra.objects.probe_traffic import Traffic
 from orchestra.pb.faults_v1_pb2 import Probe, ProbeTarget
 from tests.conformance.place import Manifest, Place, container, is_ready, pod
 from tests.integration.clusters import cluster_of

@@ -7,12 +7,12 @@ import ssl
 import sys
 
 from orchestra.base.clock import SystemClock
-from orchestra.control.insight.notifications.channel import Channel
-from orchestra.control.insight.notifications.delivery import send_message
-from orchestra.control.insight.notifications.messages import Message
-from orchestra.control.insight.notifications.stored_state import ChannelState
+from orchestra.features.diagnosis.control.notifications.channel import Channel
+from orchestra.features.diagnosis.control.notifications.delivery import send_message
+from orchestra.features.diagnosis.control.notifications.messages import Message
+from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState
+from orchestra.features.diagnosis.model.notifications import read_destination
 from orchestra.hosts.local.addresses import free_port
-from orchestra.objects.findings.notifications import read_destination
 from tests.integration.access.secure_master import typed
 from tests.integration.clusters import PATIENT_COMMAND, cluster_of
 from tests.integration.notifications.receiver import receiving

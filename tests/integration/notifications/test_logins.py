@@ -6,9 +6,9 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from orchestra.control.insight.notifications.delivery import send_heartbeat, send_message
-from orchestra.control.insight.notifications.messages import Message
-from orchestra.objects.findings.notifications import escape_hint, read_destination
+from orchestra.features.diagnosis.control.notifications.delivery import send_heartbeat, send_message
+from orchestra.features.diagnosis.control.notifications.messages import Message
+from orchestra.features.diagnosis.model.notifications import escape_hint, read_destination
 
 
 @pytest.mark.parametrize("scheme", ["http", "ntfy", "heartbeat"])

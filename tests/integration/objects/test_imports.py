@@ -31,10 +31,8 @@ def test_tables_load_no_rules_of_pods() -> None:
 
 
 def test_the_bundled_definitions_load_no_schema() -> None:
-    loaded = loaded_by(
-        "from orchestra.store.objects.bundled import bundled_definitions\nbundled_definitions()"
-    )
-    assert not loaded & {"orchestra.objects.schemas", "orchestra.store.objects.bundled.schemas"}
+    loaded = loaded_by("from orchestra.apiserver.bundled import bundled_definitions\nbundled_definitions()")
+    assert not loaded & {"orchestra.objects.schemas", "orchestra.apiserver.bundled.schemas"}
 
 
 def test_the_bundled_kinds_are_validated_without_the_cel_compiler() -> None:

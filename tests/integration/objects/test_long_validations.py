@@ -2,9 +2,9 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Invalid
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.objects.schemas.making import TEXT, definition_of, having, list_of, ruled
 

@@ -12,7 +12,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.images.cache.disk import CacheFolder
-from orchestra.images.cache.mirror import USERNAME, registries_file
+from orchestra.images.cache.registry_settings import USERNAME, registries_file
 from orchestra.images.cache.store import ImageCache
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.oci import labels

@@ -3,7 +3,7 @@
 from orchestra.client import Client
 from orchestra.hosts.local.cluster import LocalCluster
 from orchestra.hosts.local.readiness import wait_for_nodes
-from orchestra.images.cache.mirror import registries_file
+from orchestra.images.cache.registry_settings import registries_file
 from orchestra.images.cache.store import ImageCache
 from orchestra.objects.kinds import POD
 from tests.conformance.place import Place, pod

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import aiohttp
 
-from orchestra.aio.rpc.http2.channel import Http2Channel
+from orchestra.aio.rpc.native.channel import Http2Channel
 from orchestra.client.credentials import NO_CREDENTIALS
 from orchestra.images.distribution.client import RegistryClient
 from orchestra.images.distribution.endpoints import master_endpoint

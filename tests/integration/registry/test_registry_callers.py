@@ -128,7 +128,7 @@ import asyncio, sys
 from tests.integration.access.secure_master import secure_master
 async def main():
     async with secure_master(sys.argv[1]):
-        assert "orchestra.images.registry.service" in sys.modules and "aiohttp" not in sys.modules
+        assert "orchestra.features.registry.api.service" in sys.modules and "aiohttp" not in sys.modules
 asyncio.run(main())
 """
     subprocess.run(

@@ -7,7 +7,7 @@ import select
 
 import pytest
 
-from orchestra.images.registry.disk import RegistryDisk
+from orchestra.features.registry.api.disk import RegistryDisk
 
 DIGEST = "sha256:" + "0" * 64
 

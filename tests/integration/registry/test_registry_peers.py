@@ -8,9 +8,9 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from orchestra.base.errors import Unavailable
+from orchestra.features.registry.api.disk import RegistryDisk
+from orchestra.features.registry.api.peers import MASTER_NAME_HEADER, PeerTransfer
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.registry.disk import RegistryDisk
-from orchestra.images.registry.peers import MASTER_NAME_HEADER, PeerTransfer
 
 
 async def test_a_transfer_closes_its_sessions_whenever_it_is_cancelled(tmp_path):

@@ -8,14 +8,14 @@ import time
 
 import pytest
 
+from orchestra.features.registry.api.collector import UNUSED_SECONDS, collect
+from orchestra.features.registry.api.disk import RegistryDisk, reserved_bytes
+from orchestra.features.registry.api.errors import RegistryApiError
+from orchestra.features.registry.api.service import RegistryService
+from orchestra.features.registry.api.uploads import IDLE_SECONDS_MAX, Uploads
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.oci.digests import digest_of
-from orchestra.images.registry.collector import UNUSED_SECONDS, collect
-from orchestra.images.registry.disk import RegistryDisk, reserved_bytes
-from orchestra.images.registry.errors import RegistryApiError
-from orchestra.images.registry.service import RegistryService
-from orchestra.images.registry.uploads import IDLE_SECONDS_MAX, Uploads
-from orchestra.store.image_records import REMOVALS_KEY
+from orchestra.images.records import REMOVALS_KEY
 from tests.integration.access.secure_master import secure_master
 from tests.integration.registry.calls import ask, manifest_of, pull, push
 from tests.needs import needs_root

@@ -7,8 +7,8 @@ import pytest
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
-from orchestra.aio.rpc.http2.channel import Http2Channel
-from orchestra.aio.rpc.http2.sockets import bind
+from orchestra.aio.rpc.native.channel import Http2Channel
+from orchestra.aio.rpc.native.sockets import bind
 from orchestra.aio.rpc.server import RpcServer
 
 

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from orchestra.aio.rpc.http2.channel import Http2Channel
+from orchestra.aio.rpc.native.channel import Http2Channel
 from scripts.harness.packet_loss import drop_all_packets
 from tests.integration.rpc.test_strangers import PATH, serving
 from tests.integration.rpc.test_tcp_keepalive import HOUR_MS, NEVER, socket_of

@@ -16,8 +16,8 @@ from orchestra.aio.rpc.channel import check_address, open_channel
 from orchestra.aio.rpc.contract import CallError, Channel
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
 from orchestra.aio.rpc.grpcio.errors import plain_cause
-from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import REQUEST_BYTES_MAX
+from orchestra.aio.rpc.native.channel import Http2Channel
 from orchestra.aio.rpc.server import ListenError, RpcServer
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.rpc.status import from_call_error, to_status

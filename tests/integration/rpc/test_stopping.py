@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from orchestra.aio.rpc.http2.server import Http2Server
+from orchestra.aio.rpc.native.server import Http2Server
 
 
 @pytest.mark.parametrize("turns", range(6))

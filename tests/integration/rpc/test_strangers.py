@@ -17,10 +17,11 @@ from orchestra.aio.http2.errors import ErrorCode
 from orchestra.aio.http2.grpc import headers
 from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc.contract import CallError, Method
-from orchestra.aio.rpc.http2 import server_connection, sockets
-from orchestra.aio.rpc.http2.channel import Http2Channel
-from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE, Keepalive
+from orchestra.aio.rpc.native import sockets
+from orchestra.aio.rpc.native.channel import Http2Channel
+from orchestra.aio.rpc.native.http2 import server_connection
+from orchestra.aio.rpc.native.server import Http2Server
 
 PATH = "/t.T/Call"
 HEAD = headers.fixed_request_block(PATH, "h", b"http", "stranger")
@@ -146,7 +147,7 @@ async def test_a_server_that_stops_answers_what_was_on_its_way() -> None:
 
 
 async def test_a_burst_of_requests_is_served_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("orchestra.aio.rpc.http2.base_connection._READ_BUDGET_SECONDS", 0)
+    monkeypatch.setattr("orchestra.aio.rpc.native.http2.base_connection._READ_BUDGET_SECONDS", 0)
     async with serving() as (_, port), connected(port) as stranger:
         sender = stranger.end.sender
         for _ in range(2000):
@@ -191,7 +192,7 @@ async def test_a_response_that_is_no_message_fails_its_call() -> None:
 async def test_a_thousand_calls_that_wait_for_a_stream_end_with_their_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("orchestra.aio.rpc.http2.server.STREAMS_PER_CONNECTION_MAX", 1)
+    monkeypatch.setattr("orchestra.aio.rpc.native.server.STREAMS_PER_CONNECTION_MAX", 1)
     async with (
         serving(lambda *_: asyncio.Event().wait()) as (server, port),
         Http2Channel(f"127.0.0.1:{port}") as channel,

@@ -4,8 +4,8 @@ import asyncio
 import socket
 
 from orchestra.aio.rpc import causes
-from orchestra.aio.rpc.http2.channel import Http2Channel
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.native.channel import Http2Channel
 from scripts.harness.packet_loss import drop_all_packets
 from tests.integration.rpc.test_strangers import PATH, Stranger, serving
 from tests.waiting import until

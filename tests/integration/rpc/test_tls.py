@@ -17,10 +17,10 @@ from orchestra.aio.http2.grpc.status import Code
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.contract import CallError, Method, Tls
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, GRPCIO, HTTP2
-from orchestra.aio.rpc.http2 import accepting
-from orchestra.aio.rpc.http2.channel import Http2Channel
-from orchestra.aio.rpc.http2.server import Http2Server
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.native import accepting
+from orchestra.aio.rpc.native.channel import Http2Channel
+from orchestra.aio.rpc.native.server import Http2Server
 from orchestra.aio.rpc.server import RpcServer
 from orchestra.base.errors import UsageError
 from tests.integration.rpc.certificates import Authority, Pair
@@ -291,7 +291,7 @@ async def test_a_client_may_renew_its_keys_but_not_without_end(
     certificates: Certificates, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # An answer has 27 bytes.
-    monkeypatch.setattr("orchestra.aio.rpc.http2.tls._CONTROL_OUTPUT_BYTES_MAX", 30)
+    monkeypatch.setattr("orchestra.aio.rpc.native.tls._CONTROL_OUTPUT_BYTES_MAX", 30)
     pipe = asyncio.subprocess.PIPE
     tls, patient = certificates.serving(requires_client=False), Keepalive(3_600_000, 1, without_calls=False)
     async with serving(tls, keepalive=patient) as (_, port), asyncio.timeout(60):

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.certificates import client_context, server_context
-from orchestra.aio.rpc.http2.tls import TlsTransport
+from orchestra.aio.rpc.native.certificates import client_context, server_context
+from orchestra.aio.rpc.native.tls import TlsTransport
 from tests.integration.rpc.certificates import Authority
 
 Contexts = tuple[Any, Any]

@@ -7,17 +7,17 @@ from types import SimpleNamespace
 import pytest
 
 from orchestra.aio.rpc.contract import CallError
-from orchestra.api.grpc.security import sign_in
 from orchestra.base.errors import TooManyRequests, Unauthorized, Unavailable
-from orchestra.cli.images.masters_images import masters_registry
 from orchestra.client import Credentials
 from orchestra.client.logins import Login, save_login
+from orchestra.features.registry.commands.masters_images import masters_registry
+from orchestra.features.sign_in.api import service as sign_in
+from orchestra.features.sign_in.oidc import fetching, flows
+from orchestra.features.sign_in.oidc.fetching import ProviderError
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER_ADDRESS
-from orchestra.security.access.oidc import fetching, flows
-from orchestra.security.access.oidc.fetching import ProviderError
 from orchestra.security.auth.limits import CallerLimits
 from tests.manual_clock import ManualClock
 from tests.waiting import until

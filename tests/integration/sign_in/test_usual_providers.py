@@ -7,9 +7,9 @@ from urllib.parse import parse_qsl, urlsplit
 import aiohttp
 import pytest
 
-from orchestra.api.rest.dashboard.sign_in import named_groups
 from orchestra.base.errors import Unauthorized, Unavailable
-from orchestra.objects.browser_sign_in import tickets
+from orchestra.features.dashboard.api.sign_in import named_groups
+from orchestra.features.sign_in.model import tickets
 from tests.integration.sign_in.identity_provider import USERS
 
 REDIRECT_URI = "http://localhost:8000"

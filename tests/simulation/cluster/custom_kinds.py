@@ -3,6 +3,7 @@
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import (
     AlreadyExists,
     Conflict,
@@ -15,7 +16,6 @@ from orchestra.objects.definition_status import ESTABLISHED, is_condition_true
 from orchestra.objects.kinds import CONFIG_MAP, Kind
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION as CRD
 from orchestra.pb import core, meta
-from orchestra.store.objects import ObjectStore
 from tests.simulation.cluster.state import CUSTOM, GROUP, State, Violation, is_deleting, title
 from tests.simulation.cluster.users import User
 from tests.unit.objects.custom.samples import crd, custom

@@ -10,6 +10,7 @@ from pathlib import Path
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.waiting import first_of
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.hub import AgentHub
@@ -22,7 +23,6 @@ from orchestra.master.settings import MasterSettings
 from orchestra.master.tree.election import LeaderRunner
 from orchestra.pb import raft_v1_pb2 as pb
 from orchestra.store.mvcc.retention import Retention
-from orchestra.store.objects import ObjectStore
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Configuration
 from orchestra.store.replication.network.hello import HELLO_SECONDS

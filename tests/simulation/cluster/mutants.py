@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from orchestra.api.grpc.agent_service import AgentsService
+from orchestra.apiserver.defined_kinds import DefinedKinds
 from orchestra.control.agents.feeds import loads
 from orchestra.control.agents.feeds.load_resampling import LoadResampler
 from orchestra.control.controllers.autoscaling.plans import behavior, replica_calculator
@@ -25,7 +26,6 @@ from orchestra.master.control_plane import ControlPlane
 from orchestra.store.kv.election import LEADER_KEY
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Txn
-from orchestra.store.objects.defined_kinds import DefinedKinds
 from orchestra.store.replication.requests.replicated_log import ReplicatedLog
 
 

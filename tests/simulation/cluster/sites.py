@@ -11,8 +11,8 @@ from functools import partial
 from orchestra.aio.waiting import first_of
 from orchestra.objects.pods.fencing import needs_lease
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.features.mesh.site_lease import SiteLeaseRenewer
 from orchestra_agent.masters.session.master_session import MasterSession
-from orchestra_agent.masters.session.site_lease import SiteLeaseRenewer
 from tests.simulation.cluster.node import Node
 from tests.simulation.cluster.state import Violation
 from tests.simulation.cluster.world import World

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver.verbs.pod_batches import PodSeries
 from orchestra.base.errors import AlreadyExists, DeadlineExceeded
 from orchestra.control.controllers.batch.job_cleanup import ExpiredJobsReconciler
 from orchestra.control.controllers.batch.jobs import JobsReconciler
@@ -15,7 +16,6 @@ from orchestra.objects.kinds import CRON_JOB, JOB, POD, Kind
 from orchestra.objects.times import parse_time
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core, meta
-from orchestra.store.objects.verbs.pod_batches import PodSeries
 from tests.seeds import seeds
 from tests.simulation.cluster import builders
 from tests.simulation.cluster.faults import Faults, MasterFaults

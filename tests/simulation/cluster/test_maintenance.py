@@ -4,7 +4,7 @@ from collections import Counter
 from functools import partial
 from typing import Any
 
-from orchestra.master.leader.maintenance import rebalancer, reboots_controller
+from orchestra.features.maintenance.control.setup import rebalancer, reboots_controller
 from orchestra.master.settings import MaintenanceSettings
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.nodes import reboots

@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.control.controllers.framework import long_leases
-from orchestra.objects.findings.cluster import node_findings
+from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from tests.seeds import seeds

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver.admission.plugins import quotas
+from orchestra.apiserver.reservations import NO_RESERVATIONS
+from orchestra.apiserver.verbs import evicting
 from orchestra.base.errors import ApiError
 from orchestra.objects.kinds import NODE, POD, POD_DISRUPTION_BUDGET, RESOURCE_QUOTA, Kind
-from orchestra.store.objects.admission.plugins import quotas
-from orchestra.store.objects.reservations import NO_RESERVATIONS
-from orchestra.store.objects.verbs import evicting
 from tests.conformance.place import message
 from tests.conformance.policies import budget, quota
 from tests.seeds import seeds

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.control.agents.delivery import rounds
-from orchestra.control.controllers.scale_to_zero import plans
+from orchestra.features.scale_to_zero import plans
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, service_may_sleep, waking_replicas
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import discovery

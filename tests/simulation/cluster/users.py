@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import DeadlineExceeded, Unavailable
 from orchestra.client.connection import BACKOFF_MS_MAX, BACKOFF_MS_MIN, ELECTION_SECONDS
 from orchestra.objects.kinds import Kind, kind_of
 from orchestra.pb import meta
-from orchestra.store.objects import ObjectStore
 from tests.simulation.cluster.state import Violation, is_deleting, title
 from tests.simulation.cluster.wire import SILENCE_SECONDS
 

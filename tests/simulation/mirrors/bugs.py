@@ -1,17 +1,17 @@
 """Bugs in the protocol of mirrored volumes, which `test_bugs.py` plants and the simulation must find.
 
-The rules' numbers are those of `orchestra/objects/volumes/mirrors.py`.
+The rules' numbers are those of `orchestra/objects/volumes/drbd.py`.
 """
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from orchestra.control.controllers.storage.mirrors import arbiter
-from orchestra.objects.volumes.mirrors import IN_SYNC
+from orchestra.features.drbd.control import arbiter
+from orchestra.objects.volumes.drbd import IN_SYNC
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
-from orchestra_agent.volumes.mirrors import steps
-from orchestra_agent.volumes.mirrors.drbd_status import STAND_ALONE
-from orchestra_agent.volumes.mirrors.steps import Action, NodeView
+from orchestra_agent.features.drbd import steps
+from orchestra_agent.features.drbd.status import STAND_ALONE
+from orchestra_agent.features.drbd.steps import Action, NodeView
 from tests.simulation.group.planting import Patches, Plant
 from tests.simulation.mirrors.engine import Engine
 from tests.simulation.mirrors.ledger import Violation

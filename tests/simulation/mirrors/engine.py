@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
 
-from orchestra_agent.volumes.mirrors.drbd_status import (
+from orchestra_agent.features.drbd.status import (
     CONNECTED,
     CONSISTENT,
     DISKLESS,

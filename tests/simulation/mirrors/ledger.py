@@ -19,7 +19,7 @@ its report is stored, and the peer must have attached its copy again.
 
 from typing import TYPE_CHECKING
 
-from orchestra_agent.volumes.mirrors.drbd_status import DISKLESS, UP_TO_DATE, Device
+from orchestra_agent.features.drbd.status import DISKLESS, UP_TO_DATE, Device
 from tests.simulation.mirrors.disk import BLOCKS, Copy
 from tests.simulation.mirrors.engine import Engine, Write
 

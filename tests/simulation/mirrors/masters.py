@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.reports.volume_recovery import adopt_node_record
-from orchestra.control.controllers.storage.mirrors import arbiter
+from orchestra.features.drbd.control import arbiter
 from orchestra.objects import volumes
-from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
+from orchestra.objects.volumes.drbd import Mirror, read_mirror, write_mirror
 from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import agent_v1_pb2, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport

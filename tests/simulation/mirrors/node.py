@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from orchestra.objects.volumes.mirrors import HANDOVER
+from orchestra.objects.volumes.drbd import HANDOVER
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
-from orchestra_agent.volumes.mirrors import steps
-from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, STAND_ALONE, Device
-from orchestra_agent.volumes.mirrors.steps import Action, CopyLabel, NodeView
+from orchestra_agent.features.drbd import steps
+from orchestra_agent.features.drbd.status import CONNECTED, STAND_ALONE, Device
+from orchestra_agent.features.drbd.steps import Action, CopyLabel, NodeView
 from tests.simulation.mirrors.disk import BLOCKS, Copy
 from tests.simulation.mirrors.engine import Engine, Network, Refused, Write
 from tests.simulation.mirrors.masters import Record, Session

@@ -22,7 +22,7 @@ until nothing changes any more. The observation is then one line of text: see `d
 import random
 from collections.abc import Mapping, Sequence
 
-from orchestra_agent.volumes.mirrors.drbd_status import CONNECTED, DISKLESS, STAND_ALONE, Device
+from orchestra_agent.features.drbd.status import CONNECTED, DISKLESS, STAND_ALONE, Device
 from tests.simulation.mirrors import wire
 from tests.simulation.mirrors.disk import Copy, Fault
 from tests.simulation.mirrors.engine import SYNC_SOURCE, Engine, Environment, Network, Refused, Write

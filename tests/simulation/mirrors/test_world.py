@@ -5,7 +5,7 @@ More seeds: ./scripts/simulate --world mirrors --seeds 1..1000
 
 from collections import Counter
 
-from orchestra_agent.volumes.mirrors.steps import Action
+from orchestra_agent.features.drbd.steps import Action
 from tests.simulation.mirrors.world import World
 from tests.simulation.worlds import MIRRORS, play
 

@@ -3,7 +3,7 @@
 Each function takes one small step, so that the caller can put faults between any two.
 """
 
-from orchestra_agent.volumes.mirrors.drbd_status import (
+from orchestra_agent.features.drbd.status import (
     CONNECTED,
     CONSISTENT,
     DISKLESS,

@@ -17,9 +17,9 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.objects.volumes.mirrors import IN_SYNC
+from orchestra.objects.volumes.drbd import IN_SYNC
 from orchestra.pb import core
-from orchestra_agent.volumes.mirrors.drbd_status import DISKLESS
+from orchestra_agent.features.drbd.status import DISKLESS
 from tests.simulation.mirrors import wire
 from tests.simulation.mirrors.engine import CONNECTING, VERIFY_SOURCE, Environment
 from tests.simulation.mirrors.faults import FAULTS, MASTERS

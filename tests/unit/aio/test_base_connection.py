@@ -7,8 +7,8 @@ import pytest
 
 from orchestra.aio.http2.connection import Event
 from orchestra.aio.http2.limits import Http2Limits
-from orchestra.aio.rpc.http2.base_connection import BaseConnection
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.native.http2.base_connection import BaseConnection
 from tests.virtual_loop import run
 
 PINGING = Keepalive(interval_ms=1000, timeout_ms=2000, without_calls=True)

@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestra.api.requests.extension_checks import ExtensionChecks
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import ExtensionResponse
 from orchestra.base.errors import InternalError
+from orchestra.features.diagnosis.api.extension_checks import ExtensionChecks
 from orchestra.pb import apiregistration
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import ExtensionResponse
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.simulation.cluster import builders

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from orchestra.chaos.applications import Inventory
+from orchestra.features.chaos.engine.applications import Inventory
 from orchestra.objects import volumes
 from orchestra.objects.codec import decode
 from orchestra.pb import apps, core, storage

@@ -2,9 +2,9 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.chaos.applications import applications_of
-from orchestra.chaos.probe_plans import concatenate, describe_target, is_answering, plan_probe
-from orchestra.objects.faults.traffic import Outage, Traffic
+from orchestra.features.chaos.engine.applications import applications_of
+from orchestra.features.chaos.engine.probe_plans import concatenate, describe_target, is_answering, plan_probe
+from orchestra.objects.probe_traffic import Outage, Traffic
 from orchestra.pb import networking
 from tests.unit.chaos.clusters import CONTAINER, message, service, web
 

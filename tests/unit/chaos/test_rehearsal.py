@@ -1,9 +1,9 @@
 import json
 from dataclasses import replace
 
-from orchestra.chaos.health import ClusterState, covered_for, starting, unrecovered
-from orchestra.chaos.rehearsal_report import ASCII, UNICODE, WIDTH, report_json, report_text
-from orchestra.chaos.turns import (
+from orchestra.features.chaos.engine.health import ClusterState, covered_for, starting, unrecovered
+from orchestra.features.chaos.engine.rehearsal_report import ASCII, UNICODE, WIDTH, report_json, report_text
+from orchestra.features.chaos.engine.turns import (
     Downtime,
     PodOutages,
     RehearsalResult,
@@ -14,10 +14,10 @@ from orchestra.chaos.turns import (
     verdicts_of,
     without_ready_pods,
 )
-from orchestra.chaos.weaknesses import weaknesses_of
+from orchestra.features.chaos.engine.weaknesses import weaknesses_of
 from orchestra.objects import volumes
-from orchestra.objects.faults.traffic import Outage
 from orchestra.objects.pods.readiness import NODE_NOT_READY
+from orchestra.objects.probe_traffic import Outage
 from orchestra.objects.temporary_replicas import NODE_SILENT, STANDS_IN_FOR, mark_replaceable
 from orchestra.pb.api_v1_pb2 import ClusterMember
 from tests.unit.chaos.clusters import node, pod, web, web_with_claim

@@ -3,10 +3,10 @@ import random
 import pytest
 
 from orchestra.base.examples import example_files
-from orchestra.chaos.scenario import FaultStep, Limits, Wait, unrolled, violations
-from orchestra.chaos.scenario_file import InvalidScenario, parse_scenario
-from orchestra.chaos.targets import Target
-from orchestra.objects.faults.traffic import Traffic
+from orchestra.features.chaos.engine.scenario import FaultStep, Limits, Wait, unrolled, violations
+from orchestra.features.chaos.engine.scenario_file import InvalidScenario, parse_scenario
+from orchestra.features.chaos.engine.targets import Target
+from orchestra.objects.probe_traffic import Traffic
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 
 FULL = """\

@@ -1,9 +1,15 @@
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.chaos.health import ClusterState
-from orchestra.chaos.targets import KINDS, affected_nodes, candidates, in_seeded_order, parse_target
-from orchestra.cli.verbs.chaos_session import with_all_masters
+from orchestra.features.chaos.commands.session import with_all_masters
+from orchestra.features.chaos.engine.health import ClusterState
+from orchestra.features.chaos.engine.targets import (
+    KINDS,
+    affected_nodes,
+    candidates,
+    in_seeded_order,
+    parse_target,
+)
 from orchestra.pb.api_v1_pb2 import ClusterMember
 from orchestra.pb.faults_v1_pb2 import FaultSpec
 from tests.unit.chaos.clusters import web

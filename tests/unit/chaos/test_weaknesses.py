@@ -2,7 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.chaos.weaknesses import weaknesses_of
+from orchestra.features.chaos.engine.weaknesses import weaknesses_of
 from orchestra.objects import volumes
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.pods.static_pods import MIRROR

@@ -69,7 +69,7 @@ def words_read_by(command: Command) -> set[str]:
     handler = getattr(handler, "func", handler)
     variables = inspect.getclosurevars(handler).nonlocals
     if "module" in variables:
-        pending = {(f"orchestra.cli.compose.{variables['module']}", f"run_{variables['name']}")}
+        pending = {(f"orchestra.features.compose.commands.{variables['module']}", f"run_{variables['name']}")}
     else:
         # A lambda names the function that does the work.
         names = (handler.__qualname__.partition(".")[0], *handler.__code__.co_names)

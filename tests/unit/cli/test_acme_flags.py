@@ -5,7 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.daemons.acme_flags import FLAGS, LETS_ENCRYPT, acme_settings, master_arguments
+from orchestra.features.ingress.commands.acme_flags import (
+    FLAGS,
+    LETS_ENCRYPT,
+    acme_settings,
+    master_arguments,
+)
 
 
 def options(**given):

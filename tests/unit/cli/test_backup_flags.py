@@ -7,7 +7,7 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import parse
-from orchestra.master.backups.credentials import S3Credentials, load_credentials, load_password
+from orchestra.features.backups.control.credentials import S3Credentials, load_credentials, load_password
 
 
 @pytest.mark.parametrize(

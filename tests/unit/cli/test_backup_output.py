@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.verbs.backup_recovery import rename_exclusively
+from orchestra.features.backups.commands.recovery import rename_exclusively
 
 
 @pytest.mark.parametrize("create", ["touch", "mkdir"])

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.verbs.certificate_dns import parse_credentials
-from orchestra.objects.network.dns01.dns_zones import parse_server, read_zone, zone_for
+from orchestra.features.ingress.commands.certificate_dns import parse_credentials
+from orchestra.features.ingress.model.dns01.dns_zones import parse_server, read_zone, zone_for
 
 BIND_KEY = 'key "acme" {\n\talgorithm hmac-sha512;\n\tsecret "c2VjcmV0Cg==";\n};\n'
 RFC2136 = {"provider": "rfc2136", "auth-token": "", "server": "ns1", "tsig-key": "k", "tsig-secret": "c2Vj"}

@@ -4,11 +4,11 @@ import io
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.cli.main import run
 from orchestra.objects.pods.readiness import SITE_CUT_OFF
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
 from tests.contract.apis.grpc_api import grpc_api
 from tests.memory_store import MemoryStore
 

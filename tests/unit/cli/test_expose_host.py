@@ -6,20 +6,24 @@ import pytest
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.verbs.create_ingress import build_ingress
-from orchestra.cli.verbs.expose_advice import advice_lines, problem_line
-from orchestra.cli.verbs.expose_host import choose_http_port, parse_hosts_and_paths, with_routes
-from orchestra.client.waiting.routes import NO_ANSWER, NO_CERTIFICATE, RouteCheck
-from orchestra.hosts.local.localhost_ingresses import local_ingresses, shown_routes
-from orchestra.objects import names
-from orchestra.objects.codec import to_json
-from orchestra.objects.network.exposing import IngressRoute, port_of, routes_of, tls_secret_name
-from orchestra.objects.network.host_arguments import host_and_path
-from orchestra.objects.network.https import (
+from orchestra.features.ingress.commands.expose_advice import advice_lines, problem_line
+from orchestra.features.ingress.commands.expose_host import (
+    choose_http_port,
+    parse_hosts_and_paths,
+    with_routes,
+)
+from orchestra.features.ingress.commands.waiting import NO_ANSWER, NO_CERTIFICATE, RouteCheck
+from orchestra.features.ingress.hosts.localhost_ingresses import local_ingresses, shown_routes
+from orchestra.features.ingress.model.exposing import IngressRoute, port_of, routes_of, tls_secret_name
+from orchestra.features.ingress.model.host_arguments import host_and_path
+from orchestra.features.ingress.model.https import (
     CERTIFICATE,
     STATUS_ANNOTATION,
     CertificateStatus,
     encode_certificate_statuses,
 )
+from orchestra.objects import names
+from orchestra.objects.codec import to_json
 from orchestra.pb import core, networking
 
 

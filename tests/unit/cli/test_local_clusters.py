@@ -10,8 +10,8 @@ from orchestra.cli.local import cluster_flags
 from orchestra.cli.local.starting import has_outdated_status
 from orchestra.cli.main import parse_command_line
 from orchestra.cli.no_cluster import LocalClusters, advice_lines
-from orchestra.cli.printing import status
 from orchestra.cli.verbs.down import choose_cluster, refuse_other_clusters
+from orchestra.features.diagnosis.commands import print_status
 from orchestra.hosts.local import records
 from orchestra.hosts.local.records import ClusterRecord, default_data_dir
 from orchestra.hosts.local.stopping import is_member_command, mounts_below
@@ -133,7 +133,7 @@ def test_cleaning_up_keeps_to_the_data_directory() -> None:
     ],
 )
 def test_status_is_healthy_only_if_everything_is_ready(summary: dict, is_healthy: bool) -> None:
-    assert status.verdict_of(pb.OverviewUpdate(summary=summary)).is_healthy is is_healthy
+    assert print_status.verdict_of(pb.OverviewUpdate(summary=summary)).is_healthy is is_healthy
 
 
 def test_status_shows_addresses_that_work_from_outside_first() -> None:
@@ -150,9 +150,11 @@ def test_status_shows_addresses_that_work_from_outside_first() -> None:
             application("db", "db.shop:5432"),
         ],
     )
-    _, web, database, more = status.application_lines(overview)
+    _, web, database, more = print_status.application_lines(overview)
     assert web.endswith("https://shop.example  [fd00::1]:30080")
     assert database.endswith("db.shop:5432 (inside the cluster)")
     assert more.startswith("... and 3 more")
     overview.ClearField("nodes")
-    assert status.application_lines(overview)[1].endswith("https://shop.example  port 30080 of any node")
+    assert print_status.application_lines(overview)[1].endswith(
+        "https://shop.example  port 30080 of any node"
+    )

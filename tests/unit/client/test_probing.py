@@ -6,10 +6,10 @@ import errno
 import pytest
 
 from orchestra.client.probing import Connect, run_probe
-from orchestra.objects.faults.traffic import Traffic, TrafficCounter
+from orchestra.objects.probe_traffic import Traffic, TrafficCounter
 from orchestra.pb.agent_v1_pb2 import ProbeQuery
 from orchestra.pb.faults_v1_pb2 import ProbeTarget, ReadProbeResponse, StartProbeRequest
-from orchestra_agent.server.traffic_probes.runner import ProbeRunner, Streams
+from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner, Streams
 
 OK = b"HTTP/1.1 200 OK\r\n\r\n"
 

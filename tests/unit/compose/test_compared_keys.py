@@ -3,7 +3,7 @@
 import pytest
 import yaml
 
-from orchestra.compose.model import FileObject, Network, Service, Volume
+from orchestra.features.compose.model import FileObject, Network, Service, Volume
 from tests.integration.compose.beside_docker.scenarios import HERE, read_known_differences, read_scenarios
 
 SECTIONS = {

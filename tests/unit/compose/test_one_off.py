@@ -2,13 +2,13 @@
 
 import pytest
 
-from orchestra.compose.conversion import SERVICE_LABEL, Target, convert
-from orchestra.compose.loading.paths import Paths
-from orchestra.compose.one_off.objects import folders_in_claims, plan_one_off
-from orchestra.compose.one_off.overrides import Overrides, added_notes, with_overrides
+from orchestra.features.compose.conversion import SERVICE_LABEL, Target, convert
+from orchestra.features.compose.loading.paths import Paths
+from orchestra.features.compose.networks.names import names_in
+from orchestra.features.compose.networks.pods import RUN_LABEL
+from orchestra.features.compose.one_off.objects import folders_in_claims, plan_one_off
+from orchestra.features.compose.one_off.overrides import Overrides, added_notes, with_overrides
 from orchestra.objects.kinds import kind_of
-from orchestra.objects.network.compose.names import names_in
-from orchestra.objects.network.compose.pods import RUN_LABEL
 from orchestra.pb import core, networking
 from tests.unit.compose.conversion.converting import HOME, NODES, MemoryFiles, run
 

@@ -2,16 +2,16 @@
 
 import yaml
 
-from orchestra.cli.verbs.https_certificates import list_ingresses_and_gateways
-from orchestra.objects.findings.certificates import certificate_finding
-from orchestra.objects.network.gateways import GROUP
-from orchestra.objects.network.https import (
+from orchestra.features.diagnosis.model.certificates import certificate_finding
+from orchestra.features.ingress.commands.https_certificates import list_ingresses_and_gateways
+from orchestra.features.ingress.model.https import (
     RETRY,
     STATUS_ANNOTATION,
     CertificateStatus,
     encode_certificate_statuses,
     read_certificate_statuses,
 )
+from orchestra.objects.network.gateways import GROUP
 
 DEFINITION = f"""
 apiVersion: apiextensions.k8s.io/v1

@@ -3,10 +3,10 @@
 import pytest
 
 from orchestra.api.grpc.request_info import access_rule_for, representation_for
+from orchestra.apiserver import ObjectStore
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.security.access.calls import CALLER, Caller, Denied
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectStore
 from tests.unit.custom_resources.widgets import define
 
 

@@ -3,11 +3,11 @@
 from contextlib import suppress
 
 from orchestra.base.errors import BadRequest
-from orchestra.master.backups.restic.layout import volume_repository
+from orchestra.features.backups.control.restic.layout import volume_repository
+from orchestra.features.backups.model.dumps import command_of
+from orchestra.features.backups.model.folders import LOCATIONS_KEY, PROJECT_LABEL
+from orchestra.features.backups.model.inventory import data_sources
 from orchestra.objects.volumes import backups
-from orchestra.objects.volumes.dumps import command_of
-from orchestra.objects.volumes.folders import LOCATIONS_KEY, PROJECT_LABEL
-from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb import core
 
 SEEDS = [

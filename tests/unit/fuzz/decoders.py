@@ -16,19 +16,21 @@ from urllib.parse import parse_qsl, unquote
 from google.protobuf.message import DecodeError
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.api.etcd.errors import EtcdError
-from orchestra.api.etcd.requests import NEVER_COMPACTED, decode_request, txn_of
-from orchestra.api.etcd.rules import KEYS_RESOURCE, RULES
-from orchestra.api.rest.dashboard.sign_in.state import decrypt_state
+from orchestra.apiserver.verbs.patching import parse_patch, patched
 from orchestra.base.errors import ApiError, BadRequest, Unauthorized, UsageError
 from orchestra.cli.daemons import network_flags
 from orchestra.cli.flags import parse
-from orchestra.control.agents.mesh import placement
-from orchestra.control.agents.mesh.members import endpoints_of
+from orchestra.features.dashboard.api.sign_in.state import decrypt_state
+from orchestra.features.etcd_api.errors import EtcdError
+from orchestra.features.etcd_api.requests import NEVER_COMPACTED, decode_request, txn_of
+from orchestra.features.etcd_api.rules import KEYS_RESOURCE, RULES
+from orchestra.features.mesh.control import placement
+from orchestra.features.mesh.control.members import endpoints_of
+from orchestra.features.mesh.model.invitations import parse_invitation, parse_request
+from orchestra.features.sign_in.model import tickets
+from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
+from orchestra.features.sign_in.model.session_keys import SessionKeys
 from orchestra.linux import arp_ndp
-from orchestra.objects.browser_sign_in import tickets
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
-from orchestra.objects.browser_sign_in.session_keys import SessionKeys
 from orchestra.objects.certificate_requests import (
     check_pod_chain,
     client_refusal,
@@ -43,7 +45,6 @@ from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import ranges_of
-from orchestra.objects.network.wireguard.invitations import parse_invitation, parse_request
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import etcd_rpc_pb2 as etcd
@@ -64,7 +65,6 @@ from orchestra.store.mvcc.errors import CommandRefused
 from orchestra.store.mvcc.machine import KvStateMachine
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import snapshot
-from orchestra.store.objects.verbs.patching import parse_patch, patched
 from orchestra.store.persistence.disk import SystemDisk
 from orchestra.store.persistence.errors import StorageError
 from orchestra.store.raft.model import Entry, EntryKind, HardState, SnapshotMetadata
@@ -73,9 +73,9 @@ from orchestra.store.replication.network import encoding
 from orchestra.store.replication.storage.bootstrap import single_member
 from orchestra.store.replication.storage.datadir import identity_of
 from orchestra.store.replication.storage.journal import Journal
+from orchestra_agent.features.load_balancers import advertisements
+from orchestra_agent.features.load_balancers.election import Advertisement, Election
 from orchestra_agent.network.fallback.addresses import LoopbackAddresses, decode_assignments
-from orchestra_agent.network.load_balancer import advertisements
-from orchestra_agent.network.load_balancer.election import Advertisement, Election
 from tests.signing_requests import authority, signing_request, stub_request
 from tests.unit.fuzz import (
     backup_settings,

@@ -5,15 +5,15 @@ from contextlib import suppress
 from urllib.parse import quote
 
 from orchestra.base.errors import BadRequest
-from orchestra.compose.conversion.docker_api.details import DETAILS, details_of
+from orchestra.features.compose.api.deployers import claimed_deployers, verified_deployers
+from orchestra.features.compose.conversion.docker_api.details import DETAILS, details_of
 from orchestra.objects.query_parameters import Query
 from orchestra.pb import core
 from orchestra.pb import docker_socket_v1_pb2 as pb
 from orchestra.pb.api_v1_logs_pb2 import LogChunk
-from orchestra.security.access.admission.deployers import claimed_deployers, verified_deployers
-from orchestra_agent.server.docker_socket import documents, parameters
-from orchestra_agent.server.docker_socket.log_frames import STDERR, STDOUT, LogFramer
-from orchestra_agent.server.docker_socket.view import Event
+from orchestra_agent.features.compose.docker_socket import documents, parameters
+from orchestra_agent.features.compose.docker_socket.log_frames import STDERR, STDOUT, LogFramer
+from orchestra_agent.features.compose.docker_socket.view import Event
 
 _CONTAINER = pb.Container(
     id="ab" * 32, name="shop-web-1", labels={"a": "b"}, networks=["n"], addresses=["::1"]

@@ -10,8 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from unittest import mock
 
-from orchestra.images.building.archives import read_archive
-from orchestra.images.building.images import BuildError
+from orchestra.images.archives import read_archive
 from orchestra.images.distribution.endpoints import Login
 from orchestra.images.distribution.errors import RegistryError, error_text_of
 from orchestra.images.distribution.logins import logins_in
@@ -23,6 +22,7 @@ from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import Index, parse_manifest
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.references import parse_reference
+from orchestra.images.trees import BuildError
 from orchestra.images.workspace import BuildWorkspace
 from orchestra_agent.images.contract import ImageFailure
 from orchestra_agent.images.puller.limits import LayerRejected

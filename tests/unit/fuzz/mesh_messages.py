@@ -7,17 +7,17 @@ from ipaddress import IPv4Address, ip_interface
 
 from google.protobuf.message import DecodeError
 
-from orchestra.linux.wireguard import DeviceState
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.features.mesh.guard import guard_commands
+from orchestra_agent.features.mesh.members import check_invitation, plan_mesh
+from orchestra_agent.features.mesh.other_vpns import SourcePorts
+from orchestra_agent.features.mesh.path_report import describe_paths
+from orchestra_agent.features.mesh.paths import PathFinder
+from orchestra_agent.features.mesh.routes import wanted_routes, wanted_rules
+from orchestra_agent.features.mesh.wireguard.config import DeviceState
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.mesh.guard import guard_commands
-from orchestra_agent.network.mesh.members import check_invitation, plan_mesh
-from orchestra_agent.network.mesh.other_vpns import SourcePorts
-from orchestra_agent.network.mesh.path_report import describe_paths
-from orchestra_agent.network.mesh.paths import PathFinder
-from orchestra_agent.network.mesh.routes import wanted_routes, wanted_rules
 
 _NAMES = KernelNames(1)
 _INTERFACE = ip_interface("192.168.1.10/24")

@@ -4,9 +4,9 @@ from contextlib import suppress
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
-from orchestra.objects.volumes.mirrors import read_mirror, write_mirror
+from orchestra.objects.volumes.drbd import read_mirror, write_mirror
 from orchestra.pb import storage
-from orchestra_agent.volumes.mirrors.drbd_status import parse_devices
+from orchestra_agent.features.drbd.status import parse_devices
 
 # Entries of /proc/drbd from Linux 6.12, put together from several moments, and one for a new device.
 PROC_DRBD = """\

@@ -5,11 +5,11 @@ It imports the modules that the product imports lazily, so that the fuzzer instr
 
 import re
 
-from orchestra.objects.ingress.parsing import parse_ingress_settings
-from orchestra.objects.ingress.snippets import reading  # noqa: F401
+from orchestra.features.ingress.model.annotations.parsing import parse_ingress_settings
+from orchestra.features.ingress.model.annotations.snippets import reading  # noqa: F401
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.hosts import plan_host
-from orchestra_agent.network.ingress.haproxy.scripts import host_scripts  # noqa: F401
+from orchestra_agent.features.ingress.haproxy.hosts import plan_host
+from orchestra_agent.features.ingress.haproxy.scripts import host_scripts  # noqa: F401
 from tests.unit.control.edge.ingress.translating import Objects
 from tests.unit.control.edge.leader import ingress
 

@@ -2,11 +2,17 @@
 
 from contextlib import suppress
 
-from orchestra.control.insight.notifications.messages import fit, without_secrets
-from orchestra.control.insight.notifications.stored_state import ChannelState, decode_state
-from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity, Tracker
-from orchestra.control.insight.refs import ObjectName
-from orchestra.objects.findings.notifications import mutes_data, read_destination, read_mutes
+from orchestra.features.diagnosis.control.notifications.messages import fit, without_secrets
+from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
+from orchestra.features.diagnosis.control.notifications.tracker import (
+    Incident,
+    ProblemKey,
+    Report,
+    Severity,
+    Tracker,
+)
+from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.features.diagnosis.model.notifications import mutes_data, read_destination, read_mutes
 
 _INCIDENT = Incident(
     Report(Severity.PROBLEM, "a", "b", ObjectName("a", "b", "Job")), 1, confirmed=Severity.PROBLEM

@@ -4,13 +4,17 @@ import zlib
 from contextlib import suppress
 
 from orchestra.base.errors import BadRequest, OrchestraError, UsageError
-from orchestra.base.restic.keys import Password
-from orchestra.cli.verbs.stored_backups import parse_moment
-from orchestra.master.backups.parts.image_layout import SavedImages, decode_saved_images
-from orchestra.master.backups.parts.store_layout import decode_thin_file
-from orchestra.master.backups.restic.layout import SnapshotReference, decode_reference, encode_reference
-from orchestra.master.backups.restic.repository import take_request
-from orchestra.master.backups.stored_file import decode_summary
+from orchestra.features.backups.commands.stored_backups import parse_moment
+from orchestra.features.backups.control.parts.image_layout import SavedImages, decode_saved_images
+from orchestra.features.backups.control.parts.store_layout import decode_thin_file
+from orchestra.features.backups.control.restic.layout import (
+    SnapshotReference,
+    decode_reference,
+    encode_reference,
+)
+from orchestra.features.backups.control.restic.repository import take_request
+from orchestra.features.backups.control.stored_file import decode_summary
+from orchestra.features.backups.restic.keys import Password
 from orchestra.pb.restic_v1_pb2 import RestRequest
 
 _REQUEST = RestRequest(

@@ -5,12 +5,12 @@ from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
-from orchestra.api.grpc.vpn.gateways import choose_cidr, parse_endpoint
 from orchestra.base.errors import BadRequest
+from orchestra.features.vpn.api.gateways import choose_cidr, parse_endpoint
 from orchestra.pb import vpn_v1_pb2 as pb
-from orchestra_agent.network.vpn.destinations import parse_resource_name, resolve
-from orchestra_agent.network.vpn.gateway import decode_config
-from orchestra_agent.network.vpn.route_guard import RoutePolicy
+from orchestra_agent.features.vpn.destinations import parse_resource_name, resolve
+from orchestra_agent.features.vpn.gateway import decode_config
+from orchestra_agent.features.vpn.route_guard import RoutePolicy
 
 _CONFIG = pb.GatewayConfig(
     cidr="10.94.0.0/22",

@@ -6,9 +6,9 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from orchestra.base.restic.locating import VERSION
+from orchestra.features.backups.hosts.provider import locked_package
+from orchestra.features.backups.restic.locating import VERSION
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON
-from orchestra.hosts.restic import locked_package
 from orchestra.locked import LIBRARIES_FILE, PYTHON_FILE, read_own, rows
 from orchestra.locked.conda import packages_for, python_version
 from scripts.installer.programs import PINNED

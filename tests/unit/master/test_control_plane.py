@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Sequence
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.agents.hub import AgentHub
@@ -17,7 +18,6 @@ from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
 from orchestra.store.kv.election import LEADER_KEY, Leader
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Txn
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import deployment
 from tests.waiting import until

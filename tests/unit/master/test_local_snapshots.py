@@ -1,6 +1,6 @@
 """When a master writes a local snapshot, and which it keeps."""
 
-from orchestra.master.local_snapshots import expired, is_due
+from orchestra.features.backups.control.local_snapshots import expired, is_due
 
 HOUR, DAY = 3600, 86400
 

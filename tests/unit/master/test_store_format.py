@@ -6,8 +6,9 @@ import contextlib
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver.guarded_store import WriteBarrier
 from orchestra.base.errors import NewerFormat, OrchestraError, Unavailable
-from orchestra.master.backups.stored_objects import StoredObjects
+from orchestra.features.backups.control.stored_objects import StoredObjects
 from orchestra.master.store_format import StoreMigrator, refuse_newer_format
 from orchestra.objects.exposure.policy import NEW_POLICY
 from orchestra.objects.kinds import DEPLOYMENT, SECRET
@@ -17,7 +18,6 @@ from orchestra.store.kv.election import LEADER_KEY, Leader, encode_leader
 from orchestra.store.mvcc.commands import AlarmActivate, AlarmDeactivate
 from orchestra.store.mvcc.model import AlarmMember, AlarmType, DeleteRange, Put, Txn
 from orchestra.store.mvcc.store_format import FORMAT_KEY, STORE_FORMAT, format_of, put_format
-from orchestra.store.objects.guarded_store import WriteBarrier
 from tests.memory_store import MemoryStore
 from tests.unit.migrations.old_stores import add_old_forms, choose_ranges, contents, objects_of, put
 from tests.unit.store import samples

@@ -6,6 +6,7 @@ import pytest
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import BACKLOG_EVERY, WorkQueue
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.settings import ControllerSettings
@@ -13,7 +14,6 @@ from orchestra.master import control_plane
 from orchestra.master.control_plane import ControlPlane
 from orchestra.master.tree.control_plane import start_standby, start_term
 from orchestra.objects.kinds import POD, REPLICA_SET
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import replica_set
 from tests.unit.master.test_control_plane import Agents, Election

@@ -5,6 +5,8 @@ import json
 import random
 from collections.abc import AsyncIterator
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.migrations.store.runner import migrate
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.generic.defaults import with_defaults
@@ -15,8 +17,6 @@ from orchestra.objects.pods.admission.default_tolerations import DEFAULT_UNREACH
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Range, Txn
 from orchestra.store.mvcc.snapshot import restore, snapshot
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import encode_for_storage
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store import samples

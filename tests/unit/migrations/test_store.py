@@ -8,7 +8,7 @@ import pytest
 
 import orchestra.migrations.store
 from orchestra.base.errors import Invalid, Unavailable
-from orchestra.master.backups.stored_objects import StoredObjects
+from orchestra.features.backups.control.stored_objects import StoredObjects
 from orchestra.migrations.store.runner import MIGRATIONS, migrate
 from orchestra.objects.exposure.nodes import place_of
 from orchestra.objects.exposure.policy import stored_policy

@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.base.errors import BadRequest
 from orchestra.objects import volumes
-from orchestra.objects.volumes.mirrors import read_mirror
+from orchestra.objects.volumes.drbd import read_mirror
 from orchestra.pb import storage
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.network.route_revisions import ROUTES_REVISION, guard_rule, unguard_rules
+from orchestra.features.ingress.model.route_revisions import ROUTES_REVISION, guard_rule, unguard_rules
 from orchestra.pb import routes_v1_pb2 as routes
 
 

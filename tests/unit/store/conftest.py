@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from orchestra.store.objects import ObjectStore
+from orchestra.apiserver import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 

@@ -2,9 +2,9 @@
 
 from typing import Any
 
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.objects.kinds import kind_of
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects.encoding import encode_for_storage
 
 
 async def store_unchecked(store: Any, obj: Any) -> None:

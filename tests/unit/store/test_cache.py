@@ -6,11 +6,11 @@ import random
 import pytest
 
 from orchestra.aio.time_slicing import SLICE_STEPS
+from orchestra.informers import BY_NODE, Informer, owner_uids
+from orchestra.informers.cache import ObjectCache
+from orchestra.informers.change_detection import METADATA, NO_PART, SPEC, STATUS, changed_parts
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta
-from orchestra.store.cache import ObjectCache
-from orchestra.store.change_detection import METADATA, NO_PART, SPEC, STATUS, changed_parts
-from orchestra.store.informer import BY_NODE, Informer, owner_uids
 from tests.unit.store.informer.test_informer import running
 from tests.unit.store.samples import pod
 

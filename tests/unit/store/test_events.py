@@ -5,13 +5,13 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver import recorder as events
+from orchestra.apiserver.recorder import BURST, QUEUE_BOUND, EventRecorder
+from orchestra.apiserver.writes.commit import EVENT_TTL_SECONDS, LEASE_SHARING_SECONDS
 from orchestra.objects.kinds import EVENT, NAMESPACE
 from orchestra.pb import core
-from orchestra.store import events
-from orchestra.store.events import BURST, QUEUE_BOUND, EventRecorder
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.writes.commit import EVENT_TTL_SECONDS, LEASE_SHARING_SECONDS
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import namespace, node, pod, sample

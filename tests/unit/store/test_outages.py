@@ -5,18 +5,18 @@ import random
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import ObjectDecoder
+from orchestra.apiserver.guarded_store import GuardedStore
+from orchestra.apiserver.lists.lister import Filter
+from orchestra.apiserver.recorder import EventRecorder
+from orchestra.apiserver.watches.object_watch import BOOKMARK_EVENTS, ObjectWatch
 from orchestra.base.errors import BadRequest, DeadlineExceeded, InternalError, Unavailable
+from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.selectors import parse_label_selector
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.contract import StoreUnavailable
 from orchestra.store.mvcc.model import Put, Range, RangeResult, Txn, TxnResult
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import ObjectDecoder
-from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.lister import Filter
-from orchestra.store.objects.watches.object_watch import BOOKMARK_EVENTS, ObjectWatch
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import node, pod

@@ -18,8 +18,8 @@ from orchestra.aio.backoff import Backoff
 from orchestra.aio.rpc import causes
 from orchestra.aio.rpc.channel import open_channel
 from orchestra.aio.rpc.contract import CallError, Channel, Code, Tls
-from orchestra.aio.rpc.http2.certificates import client_context
 from orchestra.aio.rpc.limits import AGENT_KEEPALIVE
+from orchestra.aio.rpc.native.certificates import client_context
 from orchestra.aio.rpc.services import stub
 from orchestra.aio.waiting import in_thread
 from orchestra.base.addresses import is_loopback

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from orchestra.aio.rpc.contract import CallError, Tls
-from orchestra.aio.rpc.http2.certificates import server_context
+from orchestra.aio.rpc.native.certificates import server_context
 from orchestra.aio.rpc.services import stub
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND

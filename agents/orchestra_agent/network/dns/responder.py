@@ -30,7 +30,7 @@ from orchestra_agent.network.proxy_link import ProxyLink, RouteName
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.dns.compose_names import ComposeNames
+    from orchestra_agent.features.compose.names import ComposeNames
     from orchestra_agent.network.dns.custom_names import CustomNames
 
 # The reply cache's size limit is the first number, plus the second (about one reply) for each Service.
@@ -285,7 +285,7 @@ class DnsResponder:
 
     async def _resolve_route(self, question: DnsQuestion, route: RouteName, client: str) -> DnsAnswer:
         # Only the VPN's gateway needs this module.
-        from orchestra_agent.network.dns.route_names import leads_to_proxy
+        from orchestra_agent.features.vpn.route_names import leads_to_proxy
 
         async def ask(asked: DnsQuestion) -> DnsAnswer:
             asked = self._routed(asked, asked.name)

@@ -21,8 +21,8 @@ from orchestra_agent.network.proxy_link import ProxyLink
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.compose.directory import ComposeDirectory
-    from orchestra_agent.network.dns.compose_names import ComposeNames
+    from orchestra_agent.features.compose.directory import ComposeDirectory
+    from orchestra_agent.features.compose.names import ComposeNames
     from orchestra_agent.network.dns.responder import DnsResponder
 
 _DEFAULTS: Final = DnsServerSettings()
@@ -125,8 +125,8 @@ class DnsServer:
         pod = self._compose_pods.local.get(client)
         if pod is None:
             return None
-        from orchestra_agent.network.compose.directory import ComposeDirectory
-        from orchestra_agent.network.dns.compose_names import ComposeNames
+        from orchestra_agent.features.compose.directory import ComposeDirectory
+        from orchestra_agent.features.compose.names import ComposeNames
 
         if self._compose_directory is None:
             self._compose_directory = ComposeDirectory(self._catalog)

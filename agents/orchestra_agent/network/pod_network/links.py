@@ -43,7 +43,7 @@ from orchestra_agent.runtime.contract import RuntimeFailure
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.network.compose.separator import Separator
+    from orchestra_agent.features.compose.separator import Separator
     from orchestra_agent.network.pod_network.host_namespace import HostNamespace
     from orchestra_agent.network.pod_network.port_guards import PortGuards
     from orchestra_agent.network.services.own_names import OwnNames
@@ -127,7 +127,7 @@ class PodLinks:
             self.port_guards.remove_pod(uid)
 
     def _load_separator(self) -> "Factory[Separator]":
-        from orchestra_agent.network.compose.separator import Separator
+        from orchestra_agent.features.compose.separator import Separator
 
         return lambda: Separator(self._catalog, lambda: self.layout)
 

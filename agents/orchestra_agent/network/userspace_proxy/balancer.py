@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from orchestra_agent.network.services.endpoints import Address, ProxyRoute
 
 if TYPE_CHECKING:
-    from orchestra_agent.network.scale_to_zero.held_connections import ConnectionGate
+    from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate
 
 # How many connections may be waiting for an endpoint at the same time.
 _WAITING_MAX = 1024

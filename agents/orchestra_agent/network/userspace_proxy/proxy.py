@@ -22,7 +22,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from orchestra.pb import core
-from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
+from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog, ServiceKey
 from orchestra_agent.network.services.endpoints import (
     Address,

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
-from orchestra_agent.network.scale_to_zero.held_connections import ConnectionGate, HeldConnections
-from orchestra_agent.network.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
+from orchestra_agent.features.scale_to_zero.held_connections import ConnectionGate, HeldConnections
+from orchestra_agent.features.scale_to_zero.waker import WAKE_REPEAT_S, ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceKey
 from orchestra_agent.network.userspace_proxy.balancer import PortBalancer
 from orchestra_agent.network.userspace_proxy.datagrams import Send

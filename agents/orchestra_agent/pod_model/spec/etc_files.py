@@ -138,7 +138,7 @@ def _settings_for_policy(pod: core.Pod, node: ResolvConf, dns: ClusterDns) -> Re
         return ResolvConf(servers or [dns.address], node.searches, node.options)
     if _is_compose_pod(pod):
         # As under Docker, a name with a dot is first tried as it is, and `dns_search` replaces the machine's
-        # domains. The DNS server searches the other namespaces; see `network/dns/compose_names.py`.
+        # domains. The DNS server searches the other namespaces; see `features/compose/names.py`.
         outside = [] if _added_searches(pod, dns) else node.searches
         return ResolvConf(
             [dns.address], [f"{pod.metadata.namespace}.svc.{dns.domain}", *outside], node.options

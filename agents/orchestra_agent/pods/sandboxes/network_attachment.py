@@ -158,7 +158,7 @@ class NetworkAttachment:
                 self._join_compose_networks(namespaces)
 
     def _join_compose_networks(self, namespaces: list[str]) -> None:
-        from orchestra.objects.network.compose.pods import INTERNAL_LABEL, compose_pod_of
+        from orchestra.features.compose.networks.pods import INTERNAL_LABEL, compose_pod_of
 
         summary = compose_pod_of(self._pod)
         summary.addresses[:] = self.addresses

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
 from orchestra.aio.http1 import BadHead, ServerConnection
-from orchestra.aio.rpc.http2.certificates import authority_of
+from orchestra.aio.rpc.native.certificates import authority_of
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import BadRequest, OrchestraError
 from orchestra.base.log import get_logger

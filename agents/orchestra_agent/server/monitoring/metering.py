@@ -10,8 +10,8 @@ from orchestra.pb import metrics_v1_pb2 as metrics
 from orchestra_agent.server.monitoring.rates import UsageSnapshot, rates
 
 if TYPE_CHECKING:
+    from orchestra_agent.features.ingress.manager import IngressManager
     from orchestra_agent.masters.identity.node_identity import NodeIdentity
-    from orchestra_agent.network.ingress.manager import IngressManager
     from orchestra_agent.pods.context import WorkerContext
     from orchestra_agent.pods.managers.evictions import EvictionManager
     from orchestra_agent.pods.registry import PodRegistry

@@ -28,9 +28,9 @@ from orchestra_agent.server.monitoring.metering import MeteredParts
 
 if TYPE_CHECKING:
     from orchestra.pb.agent_v1_pb2_grpc import AgentsAsyncStub
-    from orchestra_agent.network.vpn.gateway import VpnGateway
+    from orchestra_agent.features.chaos.traffic_probes.runner import ProbeRunner
+    from orchestra_agent.features.vpn.gateway import VpnGateway
     from orchestra_agent.server.monitoring.history_readings import HistoryMeter
-    from orchestra_agent.server.traffic_probes.runner import ProbeRunner
 
 log = get_logger("agent")
 

@@ -155,7 +155,7 @@ class StreamServer:
             return
         # `copy` is a serialized command for a volume copy, and is empty for other streams.
         if message.open_stream.copy:
-            from orchestra_agent.server.streams import volume_copies
+            from orchestra_agent.features.volume_copies import streams as volume_copies
 
             await volume_copies.run_command(call, message.open_stream.copy, self._context(), self._pod)
             return

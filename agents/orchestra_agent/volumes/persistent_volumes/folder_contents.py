@@ -14,7 +14,7 @@ from typing import Final
 from orchestra.objects.volumes.folder_records import NAMES_MAX, PLACEHOLDER, Contents, FolderRecord
 from orchestra.objects.volumes.host_paths import is_within
 from orchestra_agent.runtime.spawner.linux import mountinfo, syscalls
-from orchestra_agent.volumes.copier.folder_names import ASIDE_INFIX, WORK_SUFFIX
+from orchestra_agent.volumes.persistent_volumes.folder_names import ASIDE_INFIX, WORK_SUFFIX
 
 # Placeholders, and what programs remove when they stop. Neither shows whether a folder has its data.
 _NO_DATA: Final = re.compile(

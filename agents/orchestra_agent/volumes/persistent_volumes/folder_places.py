@@ -17,8 +17,8 @@ from orchestra.objects.volumes import host_paths
 from orchestra.objects.volumes.host_paths import is_within, normalized
 from orchestra.pb import core
 from orchestra_agent.runtime.spawner.linux import mountinfo
-from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.persistent_volumes.host_folders import host_path_of
 
 _REMOTE_FILE_SYSTEMS: Final = re.compile(

@@ -27,7 +27,7 @@ from orchestra_agent.node.data_dir import DATA_DIR_MODE
 from orchestra_agent.node.tree_removal import mounts_below, remove_tree
 from orchestra_agent.runtime.spawner.linux import mountinfo
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
+from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
 
 log = get_logger("agent.volumes")
 
@@ -39,7 +39,7 @@ def existing_data(data_dir: Path, volume: storage.PersistentVolume) -> Path:
     """Returns the data folder of a provisioned volume. Raises: VolumeFailure if it is gone."""
     path = data_dir.absolute() / volumes.home_of(volume) / volumes.DATA_FOLDER
     if volumes.is_mirrored(volume) and not path.is_symlink() and path.is_dir():
-        from orchestra.objects.volumes.mirrors import uses_mirror
+        from orchestra.objects.volumes.drbd import uses_mirror
 
         if uses_mirror(volume):
             # A clean-up is about to replace the folder with the symlink to the mirrored file system.
@@ -119,7 +119,7 @@ class DiskFolders:
                     await asyncio.to_thread(_erase, self._data_dir / folder / volume.metadata.name)
 
     def _provide_mirrored(self, volume: storage.PersistentVolume) -> None:
-        from orchestra.objects.volumes.mirrors import MOUNT_FOLDER
+        from orchestra.objects.volumes.drbd import MOUNT_FOLDER
 
         if volumes.PROVIDED not in volume.metadata.annotations:
             # As a subfolder of the file system, the pods' folder does not contain lost+found.

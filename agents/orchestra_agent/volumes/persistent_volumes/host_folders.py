@@ -119,7 +119,7 @@ def resume(pod: core.Pod, catalog: VolumeCatalog, data_dir: Path, *, is_running:
 
 def is_empty(path: str) -> bool:
     """Whether a directory or a file has no content. Raises: OSError."""
-    from orchestra_agent.volumes.copier.folder_names import WORK_SUFFIX
+    from orchestra_agent.volumes.persistent_volumes.folder_names import WORK_SUFFIX
 
     if not os.path.isdir(path):
         return not os.path.getsize(path)

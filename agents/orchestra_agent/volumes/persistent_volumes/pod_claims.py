@@ -22,8 +22,8 @@ from orchestra_agent.volumes.directory import PodDirectory
 from orchestra_agent.volumes.failures import SINGLE_POD_MESSAGE, VolumeFailure
 from orchestra_agent.volumes.kubelet_views import KubeletViews
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
+from orchestra_agent.volumes.persistent_volumes.drbd_control import MirrorControl
 from orchestra_agent.volumes.persistent_volumes.folders import existing_data
-from orchestra_agent.volumes.persistent_volumes.mirror_control import MirrorControl
 from orchestra_agent.volumes.sources.host_path import check_visible, provide_host_path
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ def bound_volume(catalog: VolumeCatalog, node: str, pod: core.Pod, name: str) ->
 
 def _check_mirror(catalog: VolumeCatalog, volume: storage.PersistentVolume, title: str) -> None:
     """Checks that a mirrored volume is mounted and writable. Raises: VolumeFailure, NotKnownYet."""
-    from orchestra.objects.volumes import mirrors
+    from orchestra.objects.volumes import drbd as mirrors
 
     try:
         mirror = mirrors.read_mirror(volume)

@@ -14,8 +14,8 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
-from orchestra.aio.rpc.http2.sockets import acknowledges
 from orchestra.aio.rpc.limits import Keepalive
+from orchestra.aio.rpc.native.sockets import acknowledges
 from orchestra.base.system.process_sockets import SocketAddress, duplicate, socket_address_of, tcp_connections
 
 # tcp_info up to its field tcpi_last_data_recv, in milliseconds. Source: linux/tcp.h.

@@ -33,7 +33,7 @@ def open_threaded_channel(target: str, *, keepalive: Keepalive | None, tls: Tls 
     # Only our own engine follows a master's offer of its local socket.
     may_need_local_socket = IS_LINUX and (tls is None or tls.prefers_local)
     if may_need_local_socket or was_forked_during_a_call():
-        from orchestra.aio.rpc.http2.channel import Http2Channel
+        from orchestra.aio.rpc.native.channel import Http2Channel
 
         return Http2Channel(target, keepalive=keepalive, request_bytes_max=REQUEST_BYTES_MAX, tls=tls)
     return ThreadedChannel(target, keepalive=keepalive, tls=tls)
@@ -185,7 +185,7 @@ class ThreadedChannel:
 
 
 def _credentials_of(tls: Tls) -> grpc.ChannelCredentials:
-    from orchestra.aio.rpc.http2.certificates import client_context
+    from orchestra.aio.rpc.native.certificates import client_context
 
     # This raises a clear error for a damaged certificate or key, which grpcio would only log.
     client_context(tls)

@@ -14,6 +14,7 @@ from orchestra.aio.rpc.contract import Context
 from orchestra.api.grpc.members import Members
 from orchestra.api.grpc.security.identity import checked_join
 from orchestra.api.requests.paging import page_of
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import AlreadyExists, Unavailable
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
@@ -28,7 +29,6 @@ from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.tokens import JoinString
 from orchestra.security.pki.keys import load_public_key, public_key_of
 from orchestra.store.kv.contract import Compacted
-from orchestra.store.objects import ObjectStore
 
 # The method `Secure` encrypts up to this many leftover Secrets before it responds. If there are more, it
 # leaves them all to a background task of the leader.

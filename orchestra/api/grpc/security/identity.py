@@ -20,6 +20,7 @@ from orchestra.api.requests.tokens import (
     pod_has_audience,
     signed_token,
 )
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,
@@ -47,7 +48,6 @@ from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring.trust import authorities_version
 from orchestra.security.auth.model import AUTHENTICATED, Attributes, node_user
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.control.agents.hub import AgentHub

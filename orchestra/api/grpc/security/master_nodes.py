@@ -11,6 +11,7 @@ import contextlib
 from collections.abc import Iterable
 
 from orchestra.aio.rpc.contract import Context
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE
@@ -19,7 +20,6 @@ from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.serving_names import canonical, canonical_set, has_masters_name, is_on_master
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("access")
 

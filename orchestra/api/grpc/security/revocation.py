@@ -8,8 +8,10 @@ import os
 from collections.abc import Awaitable, Callable, Collection
 
 from orchestra.api.grpc.members import Members
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
-from orchestra.objects.browser_sign_in.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
+from orchestra.features.sign_in.model.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
+from orchestra.features.vpn.control.records import VpnRecords
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.readiness import is_ready
@@ -19,11 +21,9 @@ from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import Credential, Keyring, Trust
 from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
 from orchestra.security.access.authn.user_revocation import revoke_user
-from orchestra.security.access.authn.vpn_records import VpnRecords
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
 from orchestra.security.auth.serving_names import canonical_set
-from orchestra.store.objects import ObjectStore
 
 
 class Revoker:

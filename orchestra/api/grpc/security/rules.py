@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from orchestra.api.grpc.request_info import RIGHTS, access_rule_for
-from orchestra.api.grpc.sites import READ_MESH
+from orchestra.features.mesh.api import READ_MESH
 from orchestra.objects.kinds import (
     API_SERVICE,
     CUSTOM_RESOURCE_DEFINITION,

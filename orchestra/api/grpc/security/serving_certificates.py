@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from orchestra.api.grpc.security.master_nodes import hosts_of_masters, source_of
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Forbidden, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE
@@ -26,7 +27,6 @@ from orchestra.security.auth.serving_names import (
     name_refusal,
 )
 from orchestra.security.pki.certificates import issue_serving
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("access")
 

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.contract import Tls
 from orchestra.api.requests.pod_streams import PodStreams
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import ExtensionResponse, ExtensionServer, Headers
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import ExtensionResponse, ExtensionServer, Headers
 
 if TYPE_CHECKING:
     from orchestra.api.requests.outbound.pools import ConnectionPools

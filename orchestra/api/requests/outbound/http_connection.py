@@ -13,8 +13,8 @@ from orchestra.aio.memory import release_memory_soon
 from orchestra.api.requests.http_responses import ZLIB_WBITS_BY_ENCODING, headers_of, next_event
 from orchestra.api.requests.outbound.dialer import BackgroundConnection
 from orchestra.api.requests.tunnel import TlsTunnel
+from orchestra.apiserver.extension_client import FailureCause, Headers, RemoteError
 from orchestra.objects.network.proxy_targets import ServiceEndpoint
-from orchestra.store.objects.extension_client import FailureCause, Headers, RemoteError
 
 # The limit for the status line and the headers of a response.
 _HEAD_BYTES_MAX: Final = 256 << 10

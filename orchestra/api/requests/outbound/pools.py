@@ -36,11 +36,8 @@ from orchestra.api.requests.outbound.tls import TlsClient, tls_failure
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_wakeup import keep_service_awake
 from orchestra.api.requests.tunnel import tunnel_to
-from orchestra.base.addresses import host_port
-from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
-from orchestra.objects.network.proxy_targets import ServiceEndpoint
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import (
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import (
     IS_ROUTINE,
     ExtensionResponse,
     ExtensionServer,
@@ -49,6 +46,9 @@ from orchestra.store.objects.extension_client import (
     RemoteError,
     failure_message,
 )
+from orchestra.base.addresses import host_port
+from orchestra.base.errors import ApiError, BadRequest, NotFound, TooManyRequests, Unavailable
+from orchestra.objects.network.proxy_targets import ServiceEndpoint
 
 # The limits on a master's concurrent calls and streams in one pool. Further calls wait, and further streams
 # are rejected.

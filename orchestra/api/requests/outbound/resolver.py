@@ -4,6 +4,8 @@ A master may have no route to the pod network. So it reaches a pod through a tun
 node.
 """
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import ExtensionServer, FailureCause, RemoteError
 from orchestra.base.errors import NotFound
 from orchestra.objects.field_selectors import parse_field_selector
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, POD, SERVICE
@@ -20,8 +22,6 @@ from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.workloads.scale_to_zero import are_connections_held, service_may_sleep
 from orchestra.pb import core
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
 async def resolve_endpoints(

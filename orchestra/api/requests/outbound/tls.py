@@ -13,12 +13,12 @@ from datetime import UTC, datetime
 from functools import lru_cache
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.certificates import load_certificate
+from orchestra.aio.rpc.native.certificates import load_certificate
 from orchestra.api.requests.tunnel import ByteStream, TlsTunnel
+from orchestra.apiserver.extension_client import ExtensionServer, FailureCause, RemoteError
 from orchestra.base.go_x509.certificate import Certificate
 from orchestra.base.go_x509.pem import bundle_problem
 from orchestra.security.pki.server_verification import Untrusted, read_bundle, verify_server
-from orchestra.store.objects.extension_client import ExtensionServer, FailureCause, RemoteError
 
 
 class TlsClient:

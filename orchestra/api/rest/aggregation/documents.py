@@ -13,12 +13,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.api.rest.aggregation.discovery import version_discovery
-from orchestra.base.errors import ApiError, NotFound
-from orchestra.base.log import get_logger
-from orchestra.objects.aggregation import parse_json_object, parse_resources
-from orchestra.objects.kinds import API_SERVICE
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.extension_client import (
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
     ExtensionResponse,
@@ -29,6 +25,10 @@ from orchestra.store.objects.extension_client import (
     parse_response,
     routine_calls,
 )
+from orchestra.base.errors import ApiError, NotFound
+from orchestra.base.log import get_logger
+from orchestra.objects.aggregation import parse_json_object, parse_resources
+from orchestra.objects.kinds import API_SERVICE
 
 if TYPE_CHECKING:
     from orchestra.api.rest.openapi.aggregated import AggregatedOpenApi

@@ -14,11 +14,11 @@ from orchestra.api.requests.outbound.http_connection import HttpConnection, Outb
 from orchestra.api.requests.outbound.pools import CONNECTION_ERRORS, ConnectionPools
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
 from orchestra.api.rest.pods.reverse_proxy import end_to_end_headers, escape_target, forwarded_headers, splice
+from orchestra.apiserver.extension_client import RemoteError, aggregated_server
 from orchestra.base.errors import BadRequest, Unavailable
 from orchestra.objects.aggregation import EXTRA_PREFIX, GROUP_HEADER, UID_HEADER, USER_HEADER
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import User
-from orchestra.store.objects.extension_client import RemoteError, aggregated_server
 
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration

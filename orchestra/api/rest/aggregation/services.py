@@ -16,6 +16,7 @@ from orchestra.api.requests.outbound import Outbound
 from orchestra.api.requests.rights import selected_name
 from orchestra.api.rest.aggregation.documents import ApiServiceDocuments
 from orchestra.api.rest.calls import ANY_VERB, Handler, RestCall, RestRoute
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.objects.aggregation import (
     METRICS_API_SERVICES,
@@ -27,7 +28,6 @@ from orchestra.objects.aggregation import (
 )
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.pb import apiregistration

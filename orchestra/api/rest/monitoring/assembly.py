@@ -7,8 +7,8 @@ from orchestra.api.rest.monitoring.kubelet import NodeProxy
 from orchestra.api.rest.monitoring.usage import UsageApi
 from orchestra.api.rest.pods.admission import with_admission
 from orchestra.api.rest.routes import Routes
+from orchestra.apiserver import ObjectStore
 from orchestra.pb.rest_v1_pb2 import NodeMetrics, PodMetrics
-from orchestra.store.objects import ObjectStore
 
 
 def add_monitoring(

@@ -14,12 +14,12 @@ from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.proxy import ProxyHandlers
 from orchestra.api.rest.pods.reverse_proxy import escape_target
+from orchestra.apiserver import ObjectStore
 from orchestra.base.addresses import KUBELET_PORT
 from orchestra.base.errors import BadRequest, NotSupported, Unavailable
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.proxy_targets import parse_target
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.objects import ObjectStore
 
 # Nodes and pods control the content of the pages. A browser must not run scripts in one, because they would
 # have the same origin as Orchestra's web dashboard.

@@ -6,7 +6,7 @@ from urllib.parse import unquote
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.connect_admission import review_connect
 from orchestra.api.rest.calls import Handler, RestCall
-from orchestra.store.objects import ObjectStore
+from orchestra.apiserver import ObjectStore
 
 _BOOLEAN_PARAMETERS: Final = ("stdin", "stdout", "stderr", "tty")
 

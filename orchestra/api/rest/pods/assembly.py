@@ -10,9 +10,9 @@ from orchestra.api.rest.pods.logs import LogHandler
 from orchestra.api.rest.pods.ports import PortForwardHandler
 from orchestra.api.rest.pods.proxy import ProxyHandlers
 from orchestra.api.rest.routes import Routes
+from orchestra.apiserver import ObjectStore
 from orchestra.pb import core
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects import ObjectStore
 
 
 def add_pod_streams(routes: Routes, objects: ObjectStore, pod_streams: PodStreams) -> None:

@@ -28,9 +28,9 @@ from orchestra.api.rest.pods.websockets import (
     choose_protocol,
     is_websocket,
 )
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.pb import core

@@ -10,10 +10,10 @@ from orchestra.aio.waiting import first_of
 from orchestra.api.requests.pod_streams import PodStreams, choose_container, find_pod
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.pods.websockets import choose_protocol, is_websocket
+from orchestra.apiserver import ObjectStore
 from orchestra.kubelet.log_options import log_options
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import api_v1_pb2 as api
-from orchestra.store.objects import ObjectStore
 
 _BASE64_PROTOCOL: Final = "base64.binary.k8s.io"
 _TEXT_HEADERS: Final = (("content-type", "text/plain"), ("x-content-type-options", "nosniff"))

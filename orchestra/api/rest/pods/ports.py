@@ -30,10 +30,10 @@ from orchestra.api.rest.pods.websockets import (
     choose_protocol,
     is_websocket,
 )
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError, BadRequest
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER
-from orchestra.store.objects import ObjectStore
 
 _PROTOCOL: Final = "portforward.k8s.io"
 _TUNNELLED_PROTOCOL: Final = f"SPDY/3.1+{_PROTOCOL}"

@@ -19,6 +19,7 @@ from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.requests.pod_streams import PodStreams
 from orchestra.api.requests.service_wakeup import keep_service_awake
 from orchestra.api.rest.calls import RestCall
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
 from orchestra.objects.kinds import ENDPOINT_SLICE, POD, SERVICE
 from orchestra.objects.network.proxy_targets import (
@@ -33,7 +34,6 @@ from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, are_connections_held, service_may_sleep
 from orchestra.pb import core, discovery
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.objects import ObjectStore
 
 # How often the EndpointSlices are read while a request waits for a woken Service to have ready endpoints.
 _RETRY_SECONDS: Final = 0.02

@@ -14,8 +14,8 @@ from typing import Final
 
 from orchestra.control.agents.delivery.shared_chunks import SharedEntry
 from orchestra.control.agents.delivery.shared_table import SharedTable
+from orchestra.informers import Informers
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import Store
 
 # How many outboxes a round wakes together. With no more agents than this, rounds are not rate-limited.

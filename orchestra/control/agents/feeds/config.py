@@ -11,11 +11,11 @@ from collections.abc import Callable, Hashable, Iterable
 from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.feeds.trust_bundles import TrustBundles
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.informers import Informer, Informers, latest
 from orchestra.objects.kinds import CONFIG_MAP, SECRET, ApiObject, kind_of
 from orchestra.objects.pods.references import FOLDER_RECORDS, config_references, needs_folder_records
 from orchestra.objects.pods.trust_bundles import bundle_config_map_name, projected_bundles
 from orchestra.pb import certificates, core
-from orchestra.store.informer import Informer, Informers, latest
 
 # Identifies a config: the singular name of its kind, its namespace and its name.
 _ConfigKey = tuple[str, str, str]

@@ -14,18 +14,18 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import AUTHOR, node_author
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.control.agents.nodes.registration import update_volumes_in_use
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.informers import BY_NODE, Informers, latest
 from orchestra.objects.kinds import CSI_DRIVER, NODE, VOLUME_ATTACHMENT, kind_of
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, storage
-from orchestra.store.informer import BY_NODE, Informers, latest
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import AUTHOR, node_author
 
 log = get_logger("agents")
 

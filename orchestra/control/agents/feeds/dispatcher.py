@@ -11,6 +11,7 @@ files more cheaply. `ObjectFeed` also starts the drain of each terminating pod.
 from collections.abc import Callable, Hashable, Iterable
 from typing import TYPE_CHECKING, Final
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.control.agents.delivery.outbox import encode_update, object_key
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS
@@ -26,6 +27,7 @@ from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, se
 from orchestra.control.controllers.network.plans.service_selectors import ServiceSelectorIndex
 from orchestra.control.controllers.plans import pods as pod_plans
 from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.informers import BY_NODE, Informer, Informers, latest
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     ENDPOINT_SLICE,
@@ -42,11 +44,9 @@ from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.token_volume import for_agent
 from orchestra.objects.workloads.scale_to_zero import WAKES, service_may_sleep
 from orchestra.pb import core, discovery
-from orchestra.store.events import Recorder
-from orchestra.store.informer import BY_NODE, Informer, Informers, latest
 
 if TYPE_CHECKING:
-    from orchestra.control.agents.feeds.compose_pods import ComposePodFeed
+    from orchestra.features.compose.control.pod_feed import ComposePodFeed
 
 # Index of EndpointSlices by the uids of the pods that they list as terminating.
 _BY_TERMINATING_POD: Final = "stopping"
@@ -181,7 +181,7 @@ class ObjectFeed:
         if not before and not after:
             return
         if self.compose_pods is None and new is not None and PROJECT_LABEL in new.metadata.labels:
-            from orchestra.control.agents.feeds.compose_pods import ComposePodFeed
+            from orchestra.features.compose.control.pod_feed import ComposePodFeed
 
             self.compose_pods = ComposePodFeed(self._rounds)
         if self.compose_pods is not None:

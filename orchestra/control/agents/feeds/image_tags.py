@@ -6,8 +6,8 @@ image.
 
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
+from orchestra.images import records
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store import image_records
 from orchestra.store.kv.contract import Store
 
 
@@ -21,7 +21,7 @@ class TagFeed:
     async def run(self) -> None:
         """Watches the store until it is cancelled."""
         # This yields the record of every existing tag, and then each change.
-        async for key, record in image_records.follow(self._store, image_records.TAGS):
+        async for key, record in records.follow(self._store, records.TAGS):
             if record is None:
                 # The tag was deleted, so remove it from the table. An empty `update` sends the agents
                 # nothing: nodes keep the image that they have cached under this tag.

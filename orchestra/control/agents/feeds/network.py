@@ -8,8 +8,9 @@ from typing import Final
 
 from orchestra.control.agents.delivery.rounds import Rounds
 from orchestra.control.agents.delivery.shared_table import ALL_PODS, ALWAYS_NEW
-from orchestra.control.agents.mesh.placement import site_of
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.features.mesh.control.placement import site_of
+from orchestra.informers import Informers, latest
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.entrances import proxy_socket_words
 from orchestra.objects.exposure.nodes import place_of
@@ -30,7 +31,6 @@ from orchestra.objects.pods.network import (
 )
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informers, latest
 
 # The key of the cluster's ranges.
 _CLUSTER: Final = "cluster network"

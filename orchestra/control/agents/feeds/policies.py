@@ -23,11 +23,11 @@ from orchestra.base.errors import Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.contract import Key, key_of
+from orchestra.informers import BY_NODE, Informers, latest
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, NODE, POD
 from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
-from orchestra.store.informer import BY_NODE, Informers, latest
 
 if TYPE_CHECKING:
     from orchestra.objects.traffic.groups import PolicyUpdate
@@ -134,7 +134,7 @@ class PolicyFeed:
         """Recompiles the policies that select the VPN's clients, if their inputs have changed."""
         inputs: tuple[list[str], dict[str, str]] = ([], {})
         if self._vpn is not None:
-            from orchestra.objects.network.wireguard.vpn import source_cidrs
+            from orchestra.objects.network.vpn import source_cidrs
 
             name, cidr = self._vpn
             node = self._nodes.get("", name) or core.Node()

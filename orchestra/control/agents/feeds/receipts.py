@@ -14,9 +14,9 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Final
 
 from orchestra.control.agents.session import AgentSession
+from orchestra.informers import BY_NODE, Informer
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import BY_NODE, Informer
 
 # What the snapshot contains instead of the node's pods if the receipt is valid: "keep the pods that you
 # have". The key "keeps-pods" only identifies this update in the outbox.

@@ -14,6 +14,7 @@ from ipaddress import IPv6Address, ip_address
 from typing import Final, NamedTuple
 
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
+from orchestra.informers import BY_NODE, Informers
 from orchestra.linux.ip import Ip, IpNetwork
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
@@ -40,7 +41,6 @@ from orchestra.objects.traffic.peers import (
 )
 from orchestra.objects.traffic.verdicts import INGRESS, PolicyEvaluator
 from orchestra.pb import core, discovery, networking
-from orchestra.store.informer import BY_NODE, Informers
 
 # The index of Services and of Nodes by their addresses. A Service also has a key for each port on the nodes.
 _BY_ADDRESS: Final = "reached at"

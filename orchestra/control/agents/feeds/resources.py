@@ -11,13 +11,13 @@ from typing import Final
 
 from orchestra.control.agents.session import AgentSession
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.informers import Informers, latest
+from orchestra.informers.storage_capacity import CapacityTracker
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, STORAGE_CLASS
 from orchestra.objects.pods.resources import amount_of, is_extended
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, storage
-from orchestra.store.informer import Informers, latest
-from orchestra.store.storage_capacity import CapacityTracker
 
 # Identifies NodeResources in an agent's outbox, so that a newer update replaces one that is still queued.
 _KEY: Final = "node-resources"

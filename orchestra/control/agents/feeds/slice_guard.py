@@ -14,11 +14,13 @@ from itertools import chain
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.log import get_logger
 from orchestra.control.agents.feeds.policies import PolicyFeed
 from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE
 from orchestra.control.controllers.network.plans.endpoint_slices import is_managed, needs_managed_slices
+from orchestra.informers import Informers, latest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
     ENDPOINT_SLICE,
@@ -34,8 +36,6 @@ from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.network.endpoint_weights import backend_namespace_of
 from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
 from orchestra.pb import core, discovery
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informers, latest
 
 log = get_logger("agents")
 

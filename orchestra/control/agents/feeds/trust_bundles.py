@@ -8,12 +8,12 @@ message under the key `PROBLEM`. These ConfigMaps are not stored as API objects.
 from typing import Final
 
 from orchestra.base.errors import BadRequest
+from orchestra.informers import Informers
 from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE
 from orchestra.objects.pods import trust_bundles
 from orchestra.objects.pods.trust_bundles import bundle_config_map_name, certificates_in
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import certificates, core, meta
-from orchestra.store.informer import Informers
 
 _BY_SIGNER: Final = "signer"
 _CACHED_MAX: Final = 32

@@ -12,13 +12,13 @@ from collections.abc import Callable, Hashable
 from orchestra.base.errors import BadRequest
 from orchestra.control.agents.delivery.outbox import encode_update
 from orchestra.control.agents.sessions import SessionTable
+from orchestra.informers import Informers
+from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.volumes import holders, is_mirrored
 from orchestra.objects.volumes.matching import claim_key, claim_keys, reservation_key
 from orchestra.pb import core, storage
-from orchestra.store.informer import Informers
-from orchestra.store.volume_caches import VolumeCaches
 
 # Index of PersistentVolumes by the nodes that hold them.
 _BY_HOLDER = "holder"
@@ -103,7 +103,7 @@ class VolumeFeed:
         """Adds the secret of a mirrored volume's current link, if the node is one of the link's two ends."""
         if not isinstance(obj, storage.PersistentVolume) or not is_mirrored(obj):
             return obj
-        from orchestra.objects.volumes.mirrors import LINK_SECRET, read_mirror
+        from orchestra.objects.volumes.drbd import LINK_SECRET, read_mirror
 
         try:
             mirror = read_mirror(obj)

@@ -11,15 +11,15 @@ leases have expired.
 import asyncio
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.informers import Informer
 from orchestra.objects.pods.fencing import LEASE_MS, safe_after_ns, site_lease_of
 from orchestra.pb import core
-from orchestra.store.informer import Informer
 from orchestra.store.mvcc.model import Put
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 

@@ -11,6 +11,7 @@ before a longer extension is granted, and lowered only when all longer leases ha
 
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS
@@ -18,7 +19,6 @@ from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.objects.pods.fencing import safe_after_ns
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Put
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 

@@ -13,19 +13,19 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import ApiError
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.sessions import SessionTable
 from orchestra.control.controllers.framework.long_leases import LongLeases
 from orchestra.control.controllers.framework.sites import Sites
+from orchestra.informers import Informer
 from orchestra.objects.kinds import NODE
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.objects.pods.fencing import LONG_LEASE_MS, LONG_LEASE_TERMS, WITNESS_CANDIDATES_MAX, LeaseTerms
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 

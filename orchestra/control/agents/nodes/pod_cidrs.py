@@ -16,8 +16,13 @@ from ipaddress import ip_address, ip_network
 from typing import Final
 
 from orchestra.aio.time_slicing import iterate_time_sliced
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import EXEMPT, writing_as
+from orchestra.apiserver.guarded_store import GuardedStore
+from orchestra.apiserver.reservations import NO_RESERVATIONS, Reservation, ReservationSet
 from orchestra.base.errors import Forbidden
 from orchestra.base.log import get_logger
+from orchestra.informers import Informers, latest
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.node_ranges import TakenRanges, doubled_range, node_prefix
 from orchestra.objects.network.ranges import KUBERNETES, POD_CIDRS, Network, comma_separated, ranges_of, split
@@ -25,12 +30,7 @@ from orchestra.objects.pods.network import NETWORK_LABEL, PODS, VXLAN
 from orchestra.objects.validation.addresses import FAMILIES, cidr_problem, ip_problem
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, networking
-from orchestra.store.informer import Informers, latest
 from orchestra.store.mvcc.model import Put
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import EXEMPT, writing_as
-from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.reservations import NO_RESERVATIONS, Reservation, ReservationSet
 
 log = get_logger("agents")
 

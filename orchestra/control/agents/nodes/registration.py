@@ -11,6 +11,9 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore, authors
+from orchestra.apiserver.authors import writing_as
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import AlreadyExists, ApiError, Invalid, NotFound
 from orchestra.base.log import get_logger
 from orchestra.objects.exposure.entrances import PROXY_SOCKET_WORDS_MAX, PROXY_SOCKETS
@@ -34,9 +37,6 @@ from orchestra.objects.volumes import MIRRORS_SUPPORTED
 from orchestra.objects.volumes.csi import CONTROLLER_MANAGED
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
-from orchestra.store.events import Recorder
-from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.authors import writing_as
 
 log = get_logger("agents")
 

@@ -3,13 +3,13 @@
 from collections.abc import Callable
 from typing import Final
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.log import get_logger
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, SERVICE, ApiObject, kind_for
 from orchestra.objects.traffic.drops import POLICY_DROPPED_REASON, with_peer_name
 from orchestra.objects.traffic.peers import TrafficEndpoint
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, storage
-from orchestra.store.events import Recorder
 
 log = get_logger("agents")
 

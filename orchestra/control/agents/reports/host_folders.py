@@ -4,16 +4,16 @@ import asyncio
 from functools import partial
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.base.log import get_logger
+from orchestra.informers import BY_NODE, Informers
+from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects.volumes import folder_records
 from orchestra.objects.volumes.folder_records import FolderRecord
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.events import Recorder
-from orchestra.store.folder_caches import FolderCaches, change_records
-from orchestra.store.informer import BY_NODE, Informers
-from orchestra.store.objects import ObjectStore
 
 log = get_logger("agents")
 

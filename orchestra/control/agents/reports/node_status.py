@@ -4,13 +4,13 @@ import asyncio
 from functools import partial
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import AUTHOR, node_author
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.base.log import get_logger
 from orchestra.control.agents.nodes.registration import update_report, update_reported_annotations
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import AUTHOR, node_author
 
 log = get_logger("agents")
 

@@ -15,6 +15,8 @@ from typing import Final
 
 from orchestra.aio.backoff import Backoff
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore, authors
+from orchestra.apiserver.worker_pool import run_workers, sleep_with_replacement
 from orchestra.base.errors import (
     AlreadyExists,
     ApiError,
@@ -28,8 +30,9 @@ from orchestra.base.errors import (
     Unavailable,
 )
 from orchestra.base.log import get_logger
-from orchestra.control.agents.reports.missing_mirrors import MissingMirrors
+from orchestra.control.agents.reports.missing_mirror_pods import MissingMirrors
 from orchestra.control.agents.reports.pod_status import merged_status
+from orchestra.informers import BY_NODE, Informer
 from orchestra.objects.kinds import POD
 from orchestra.objects.pods.references import config_references
 from orchestra.objects.pods.static_pods import (
@@ -44,9 +47,6 @@ from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import claim_names
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
-from orchestra.store.informer import BY_NODE, Informer
-from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacement
 
 log = get_logger("agents")
 

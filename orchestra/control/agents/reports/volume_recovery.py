@@ -217,7 +217,7 @@ def _is_awaited(volume: storage.PersistentVolume, node: str, restored_ns: int | 
     """Whether a mirrored volume has been waiting for its peer since the restore, however long ago."""
     if not volumes.is_mirrored(volume):
         return False
-    from orchestra.objects.volumes.mirrors import read_mirror
+    from orchestra.objects.volumes.drbd import read_mirror
 
     mirror = read_mirror(volume)
     return node == mirror.peer and mirror.confirmed_restore_ns != restored_ns

@@ -10,6 +10,9 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver import ObjectStore, authors
+from orchestra.apiserver.recorder import Recorder
+from orchestra.apiserver.worker_pool import run_workers, sleep_with_replacement
 from orchestra.base.errors import ApiError, BadRequest, Invalid, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.control.agents.reports.volume_recovery import (
@@ -18,6 +21,7 @@ from orchestra.control.agents.reports.volume_recovery import (
     unconfirmed_volume,
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.informers import BY_NODE, Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NAMESPACE, PERSISTENT_VOLUME, POD
 from orchestra.objects.times import ns_of
@@ -25,10 +29,6 @@ from orchestra.objects.volumes.failover_readiness import claim_of
 from orchestra.objects.volumes.versions import FAILURE, FOUND
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import storage
-from orchestra.store.events import Recorder
-from orchestra.store.informer import BY_NODE, Informers
-from orchestra.store.objects import ObjectStore, authors
-from orchestra.store.objects.worker_pool import run_workers, sleep_with_replacement
 
 log = get_logger("agents")
 

@@ -10,11 +10,11 @@ from collections.abc import AsyncGenerator
 from orchestra.aio.waiting import first_of
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
-from orchestra.control.controllers.scale_to_zero.service_use import ServiceUse
+from orchestra.features.scale_to_zero.service_use import ServiceUse
+from orchestra.informers import Informer, latest
 from orchestra.objects.workloads.scale_to_zero import are_connections_held
 from orchestra.pb import discovery
 from orchestra.pb import streams_v1_pb2 as streams
-from orchestra.store.informer import Informer, latest
 
 
 async def use_service(

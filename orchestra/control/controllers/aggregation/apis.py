@@ -10,6 +10,7 @@ from contextlib import aclosing
 from typing import Final, NamedTuple
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver.extension_client import aggregated_server, routine_calls
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.aggregation.client import (
@@ -20,11 +21,10 @@ from orchestra.control.controllers.aggregation.client import (
 )
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.informers import Handler, latest
 from orchestra.objects.aggregation import is_aggregated, is_available, why_unavailable
 from orchestra.objects.kinds import API_SERVICE
 from orchestra.pb import apiregistration, meta
-from orchestra.store.informer import Handler, latest
-from orchestra.store.objects.extension_client import aggregated_server, routine_calls
 
 log = get_logger("controllers.aggregation")
 

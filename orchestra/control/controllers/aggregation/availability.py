@@ -10,6 +10,7 @@ hold connections to it, for up to HOLD_SECONDS, until a pod is ready.
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.extension_client import routine_calls
 from orchestra.base.errors import ApiError
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.aggregation.apis import NAMESPACED_RESOURCES_ANNOTATION, AggregatedApis
@@ -30,13 +31,12 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, service_of
 from orchestra.control.controllers.network.sleeping_workloads import ScaleToZeroIndex
+from orchestra.informers import Informer, latest
 from orchestra.objects.aggregation import is_available
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import API_SERVICE, ENDPOINT_SLICE, SERVICE
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS, are_connections_held, waking_replicas
 from orchestra.pb import apiregistration, core, discovery
-from orchestra.store.informer import Informer, latest
-from orchestra.store.objects.extension_client import routine_calls
 
 # The number of concurrent checks. A server that hangs occupies one worker until its check times out.
 WORKERS: Final = 8

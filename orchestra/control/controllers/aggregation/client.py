@@ -12,12 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
-from orchestra.base.errors import ApiError, Conflict, Expired, NotFound, PreconditionFailed, Unavailable
-from orchestra.objects.aggregation import DiscoveredResource, parse_json_object, parse_resources
-from orchestra.objects.codec import to_json
-from orchestra.objects.copying import copy_of
-from orchestra.pb import apiregistration, autoscaling, meta
-from orchestra.store.objects.extension_client import (
+from orchestra.apiserver.extension_client import (
     AS_AGGREGATOR,
     DISCOVERY_BYTES_MAX,
     ExtensionClient,
@@ -29,6 +24,11 @@ from orchestra.store.objects.extension_client import (
     failure_message,
     parse_response,
 )
+from orchestra.base.errors import ApiError, Conflict, Expired, NotFound, PreconditionFailed, Unavailable
+from orchestra.objects.aggregation import DiscoveredResource, parse_json_object, parse_resources
+from orchestra.objects.codec import to_json
+from orchestra.objects.copying import copy_of
+from orchestra.pb import apiregistration, autoscaling, meta
 
 # The timeouts of a discovery request, and of any other request except a watch.
 _DISCOVERY_TIMEOUT_SECONDS: Final = 5.0

@@ -7,10 +7,10 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
+from orchestra.informers import BY_NODE, latest
+from orchestra.informers.attachment_caches import AttachmentCaches
 from orchestra.objects.kinds import NODE
 from orchestra.pb import core, storage
-from orchestra.store.attachment_caches import AttachmentCaches
-from orchestra.store.informer import BY_NODE, latest
 
 # The minimum time between two writes of one Node, so that many attachments cost few writes.
 _COOLDOWN_NS = 50 * NS_PER_MS

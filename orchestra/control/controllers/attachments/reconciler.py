@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import WriteOptions
+from orchestra.apiserver.reservations import none_created_after, still_absent, unchanged_since_read
 from orchestra.base.errors import ApiError, Forbidden, Invalid
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.attachments import plans
@@ -24,16 +26,14 @@ from orchestra.control.controllers.attachments.plans import (
 )
 from orchestra.control.controllers.framework.contract import ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options
+from orchestra.informers import BY_NODE, latest
+from orchestra.informers.attachment_caches import AttachmentCaches
 from orchestra.objects.kinds import CSI_DRIVER, NODE, VOLUME_ATTACHMENT
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.fencing import safe_after_ns, with_clock_drift_ns
 from orchestra.objects.volumes import are_bound, csi, is_foreign_ephemeral_claim
 from orchestra.objects.volumes.matching import claim_keys, reservation_key
 from orchestra.pb import core, storage
-from orchestra.store.attachment_caches import AttachmentCaches
-from orchestra.store.informer import BY_NODE, latest
-from orchestra.store.objects import WriteOptions
-from orchestra.store.objects.reservations import none_created_after, still_absent, unchanged_since_read
 
 log = get_logger("controllers.attachdetach")
 

@@ -18,6 +18,7 @@ from orchestra.control.controllers.framework.contract import (
     requeue_at,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, delete_options, unless_gone
+from orchestra.informers import latest
 from orchestra.objects import aggregation
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import (
@@ -31,7 +32,6 @@ from orchestra.objects.times import ns_of
 from orchestra.pb import core, meta
 from orchestra.pb.certificates import CertificateSigningRequest
 from orchestra.security.auth.default_roles import EXTENSION_SETTINGS, SYSTEM_NAMESPACE
-from orchestra.store.informer import latest
 
 # A request is deleted this long after its creation or its last condition, whichever is later.
 _RETENTION_NS: Final = 86400 * NS_PER_SECOND

@@ -15,9 +15,9 @@ from orchestra.control.controllers.framework.contract import (
     cooldown_ns_for,
 )
 from orchestra.control.controllers.framework.writes import run_in_batches
+from orchestra.informers import latest
 from orchestra.objects.kinds import CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, ApiObject
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
-from orchestra.store.informer import latest
 
 # The only queue key. All roles are reconciled together, because any ClusterRole may aggregate any other.
 _ALL = "all"

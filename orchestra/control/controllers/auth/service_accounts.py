@@ -3,13 +3,13 @@
 import contextlib
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import AlreadyExists, Forbidden, NotFound
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
+from orchestra.informers import latest
 from orchestra.objects.kinds import NAMESPACE, SERVICE_ACCOUNT, ApiObject
 from orchestra.objects.pods.service_accounts import DEFAULT
 from orchestra.pb import core, meta
-from orchestra.store.informer import latest
-from orchestra.store.objects import ObjectStore
 
 
 async def create_default_account(objects: ObjectStore, namespace: str) -> None:

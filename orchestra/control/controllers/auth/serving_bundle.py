@@ -11,10 +11,10 @@ from orchestra.base.errors import AlreadyExists
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
+from orchestra.informers import latest
 from orchestra.objects.kinds import CLUSTER_TRUST_BUNDLE
 from orchestra.objects.pods.trust_bundles import API_SERVER_SIGNER
 from orchestra.pb.certificates import ClusterTrustBundle
-from orchestra.store.informer import latest
 
 
 class ServingBundleReconciler:

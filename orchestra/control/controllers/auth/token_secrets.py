@@ -14,12 +14,12 @@ from orchestra.base import service_account_files
 from orchestra.control.controllers.auth.certificates import Authority
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
+from orchestra.informers import latest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import SECRET, SERVICE_ACCOUNT
 from orchestra.objects.pods.service_accounts import ACCOUNT_NAME, ACCOUNT_UID, TOKEN_TYPE
 from orchestra.pb import core
 from orchestra.security.pki.service_account_tokens import unverified_secret_binding
-from orchestra.store.informer import latest
 
 # The index of token Secrets by `NAMESPACE/NAME` of their ServiceAccount.
 _BY_ACCOUNT: Final = "token-account"

@@ -13,6 +13,13 @@ from typing import Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from orchestra.aio.waiting import cancel_and_forget
+from orchestra.apiserver.extension_client import (
+    AS_AGGREGATOR,
+    RemoteError,
+    aggregated_server,
+    failure_message,
+    parse_response,
+)
 from orchestra.base.errors import ApiError, Unavailable
 from orchestra.control.controllers.autoscaling.plans.behavior import SYNC_SECONDS
 from orchestra.control.controllers.autoscaling.plans.model import MetricReading, source_of
@@ -24,13 +31,6 @@ from orchestra.objects.quantity import parse_quantity
 from orchestra.objects.selectors import selector_from
 from orchestra.pb import apiregistration
 from orchestra.pb import autoscaling_v2 as v2
-from orchestra.store.objects.extension_client import (
-    AS_AGGREGATOR,
-    RemoteError,
-    aggregated_server,
-    failure_message,
-    parse_response,
-)
 
 # The versions of each metrics API, the preferred one first. They have the same paths and value formats.
 _VERSIONS: Final = {"custom": ("v1beta2", "v1beta1"), "external": ("v1beta1",)}

@@ -45,13 +45,13 @@ from orchestra.control.controllers.framework.selector_index import ControllerSel
 from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.network.sleeping_workloads import idle_ns_of
 from orchestra.control.controllers.plans.pods import is_active, is_relevant_pod_change
+from orchestra.informers import latest
 from orchestra.objects.kinds import HORIZONTAL_POD_AUTOSCALER, POD, ApiObject, kind_of
 from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.selectors import NOTHING, parse_label_selector
 from orchestra.objects.workloads.scale_to_zero import waking_replicas
 from orchestra.pb import autoscaling, core
 from orchestra.pb import autoscaling_v2 as v2
-from orchestra.store.informer import latest
 
 # The name of the index of autoscalers by "namespace/kind/name" of their target.
 _BY_TARGET: Final = "target"

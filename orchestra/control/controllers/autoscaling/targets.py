@@ -6,6 +6,9 @@ server, whose kind is a `RemoteKind`.
 
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.authors import AUTHOR
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import NotFound
 from orchestra.control.controllers.aggregation.apis import AggregatedApis
 from orchestra.control.controllers.aggregation.client import RemoteKind
@@ -13,9 +16,6 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.pb import autoscaling
 from orchestra.pb import autoscaling_v2 as v2
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.authors import AUTHOR
-from orchestra.store.objects.options import WriteOptions
 
 # The field manager of the writes. Tools such as Argo CD are configured to ignore the fields of this manager.
 _MANAGER: Final = "kube-controller-manager"

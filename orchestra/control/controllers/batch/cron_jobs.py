@@ -21,10 +21,10 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, is_namespace_terminating, unless_gone
 from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.informers import BY_CONTROLLER, latest
 from orchestra.objects.kinds import CRON_JOB, JOB
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch
-from orchestra.store.informer import BY_CONTROLLER, latest
 
 
 class CronJobsReconciler:

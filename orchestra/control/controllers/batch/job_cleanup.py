@@ -19,11 +19,11 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
 from orchestra.control.controllers.plans.job_tracking import has_tracking_finalizer, remove_tracking_finalizer
 from orchestra.control.controllers.plans.ownership import controller_of
+from orchestra.informers import BY_CONTROLLER
+from orchestra.informers.change_detection import METADATA
 from orchestra.objects.kinds import CRON_JOB, JOB, POD
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
-from orchestra.store.change_detection import METADATA
-from orchestra.store.informer import BY_CONTROLLER
 
 # How soon to check again whether a CronJob's status has recorded an expired Job.
 _CRON_STATUS_POLL_NS = 100_000_000

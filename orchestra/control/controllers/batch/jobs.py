@@ -35,11 +35,11 @@ from orchestra.control.controllers.plans.ownership import OwnershipPlan, control
 from orchestra.control.controllers.plans.pods import PodActions, is_active, is_relevant_pod_change
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.pod_control import PodControl
+from orchestra.informers import BY_CONTROLLER
 from orchestra.objects.generic import lifecycle
 from orchestra.objects.kinds import JOB, POD
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
-from orchestra.store.informer import BY_CONTROLLER
 
 # The name of the index that lists, by their Job's uid, the "unsettled" pods: those that still run, or whose
 # success or failure is not counted yet. A step reads only these, so the other pods cost nothing.

@@ -11,6 +11,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.errors import ApiError, Conflict
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.custom_resources.plans import accepted_name_keys, with_desired_status
@@ -27,7 +28,6 @@ from orchestra.objects.definition_status import (
 )
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, ApiObject, Kind, kind_of
 from orchestra.pb import apiextensions
-from orchestra.store.objects.authors import EXEMPT, writing_as
 
 # The index of definitions by the name keys that they hold.
 _BY_NAME_KEY: Final = "name"

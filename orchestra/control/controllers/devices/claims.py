@@ -15,13 +15,13 @@ from orchestra.base.errors import ApiError, NotFound
 from orchestra.control.controllers.devices import plan
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
+from orchestra.informers import BY_CONTROLLER, latest
 from orchestra.objects import devices
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import POD, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE
 from orchestra.objects.pods.resources import has_claims
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.pb import core, resource
-from orchestra.store.informer import BY_CONTROLLER, latest
 
 
 class WorkKey(NamedTuple):

@@ -24,11 +24,11 @@ from orchestra.control.controllers.framework.contract import (
     requeue_at_unix_time,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites, run_in_batches, unless_gone
+from orchestra.informers import latest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.devices.taints import NO_EXECUTE, DeviceId, allocated_id, eviction_time, rule_taints
 from orchestra.objects.kinds import DEVICE_TAINT_RULE, POD, RESOURCE_CLAIM, RESOURCE_SLICE, name_of
 from orchestra.pb import core, resource
-from orchestra.store.informer import latest
 
 # The name of the indexes of slices and of allocated claims by "DRIVER/POOL".
 _BY_POOL: Final = "pool"

@@ -11,6 +11,8 @@ from typing import Protocol, TypeVar
 
 from orchestra.aio.time_slicing import is_bulk_work_waiting
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness
@@ -21,11 +23,9 @@ from orchestra.control.controllers.framework.selector_index import PodSelectorIn
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.framework.sites import Sites
 from orchestra.control.home.tracker import Home
+from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import NODE, POD, ApiObject
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer, Informers
 from orchestra.store.kv.election import NO_TERM
-from orchestra.store.objects import ObjectStore
 
 K = TypeVar("K", bound=Hashable)
 

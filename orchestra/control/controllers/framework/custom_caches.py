@@ -10,14 +10,14 @@ from functools import partial
 from typing import Any, Final
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.informers import Informer
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP
 from orchestra.objects.ownership.last_applied import LAST_APPLIED
 from orchestra.objects.trimmed_objects import compact
 from orchestra.pb import custom
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore
 
 # The CustomResourceDefinitions of a group are applied together. Waiting this long after the first change
 # avoids restarting the informers for each of them.

@@ -7,7 +7,7 @@ make exceptions for such users keep working.
 from collections.abc import Mapping
 from typing import Final
 
-from orchestra.store.objects.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller_author
+from orchestra.apiserver.authors import API_SERVER, CONTROLLER_MANAGER, EXEMPT, Author, controller_author
 
 # By the controller's name.
 _AUTHORS: Final[Mapping[str, Author]] = {

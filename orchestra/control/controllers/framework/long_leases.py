@@ -9,6 +9,7 @@ from typing import NamedTuple
 from orchestra.base.clock import Clock
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.informers import Informer, latest
 from orchestra.objects.pods.fencing import (
     LeaseTerms,
     long_lease_of,
@@ -17,7 +18,6 @@ from orchestra.objects.pods.fencing import (
 )
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informer, latest
 
 
 class QuietPeriod(NamedTuple):

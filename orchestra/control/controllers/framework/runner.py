@@ -12,14 +12,14 @@ from orchestra.aio.actor import Actor
 from orchestra.aio.mailbox import MailboxClosed
 from orchestra.aio.time_slicing import iterate_time_sliced, yield_if_due
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.authors import writing_as
+from orchestra.apiserver.worker_pool import run_workers
 from orchestra.base.errors import ApiError, Conflict, InternalError, NotFound, PreconditionFailed
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import Reconciler
 from orchestra.control.controllers.framework.identities import author_of
 from orchestra.control.controllers.framework.writes import is_namespace_terminating
-from orchestra.store.objects.authors import writing_as
-from orchestra.store.objects.worker_pool import run_workers
 
 log = get_logger("controllers")
 

@@ -15,10 +15,10 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import TypeVar
 
+from orchestra.informers import Informer
 from orchestra.objects.pods.labels import Labels, labels_of
 from orchestra.objects.selectors import NOTHING, Selector
 from orchestra.pb import core
-from orchestra.store.informer import Informer
 
 T = TypeVar("T")
 

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from orchestra.objects.network.https import AcmeSettings
+from orchestra.features.ingress.model.https import AcmeSettings
 from orchestra.objects.pods.fencing import LEASE_MS, SITE_CUT_TIMEOUT_MS
 
 # If only an agent's master has failed, this is enough time for the agent to reconnect.

@@ -21,12 +21,12 @@ from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.liveness import Liveness, NodeState
 from orchestra.control.controllers.framework.long_leases import QuietPeriod, quiet_period
 from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.informers import Informer
 from orchestra.objects.network.sites import MESH_MEMBERS_MAX, SITE_LABEL
 from orchestra.objects.nodes.out_of_service import is_out_of_service
 from orchestra.objects.pods.fencing import SELF_RENEWAL_LEASES, site_lease_of, with_clock_drift_ns
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
-from orchestra.store.informer import Informer
 
 # How long a lost node has to reconnect while a neighbor is connected. The nodes of a site lose and regain
 # their sessions several seconds apart.

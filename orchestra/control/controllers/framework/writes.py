@@ -12,18 +12,18 @@ from typing import Generic, TypeVar
 from google.protobuf.message import Message
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore, WriteOptions
+from orchestra.apiserver.verbs.evicting import EvictionCause
 from orchestra.base.errors import Conflict, Forbidden, NotFound, PreconditionFailed
 from orchestra.control.controllers.plans.job_tracking import has_ended
 from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.informers import Informer
 from orchestra.objects.kinds import JOB, POD, REPLICATION_CONTROLLER, ApiObject, Kind, ObjectT, kind_of
 from orchestra.objects.kinds.families import ObjectWithStatus
 from orchestra.objects.pods.fencing import default_grace_seconds
 from orchestra.objects.policies.budgets import mark_disrupted
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core, meta
-from orchestra.store.informer import Informer
-from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.verbs.evicting import EvictionCause
 
 K = TypeVar("K", bound=Hashable)
 T = TypeVar("T")

@@ -36,11 +36,11 @@ from orchestra.control.controllers.garbage_collection.plans.garbage_collector im
     awaits_dependents,
 )
 from orchestra.control.controllers.plans.ownership import remove_owner
+from orchestra.informers import BY_OWNER, Informer
+from orchestra.informers.change_detection import METADATA
 from orchestra.objects.generic.deletion import FINALIZER_ORPHAN
 from orchestra.objects.kinds import API_SERVICE, EVENT, ApiObject, Kind, kind_of
 from orchestra.pb import meta
-from orchestra.store.change_detection import METADATA
-from orchestra.store.informer import BY_OWNER, Informer
 
 log = get_logger("controllers.garbage")
 

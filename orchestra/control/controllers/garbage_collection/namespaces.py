@@ -18,11 +18,11 @@ from orchestra.control.controllers.framework.contract import (
 from orchestra.control.controllers.framework.writes import unless_gone
 from orchestra.control.controllers.garbage_collection.plans import namespaces
 from orchestra.control.controllers.garbage_collection.plans.namespaces import NamespaceObserved
+from orchestra.informers import Informer
 from orchestra.objects.aggregation import is_aggregated
 from orchestra.objects.kinds import EVENT, NAMESPACE, POD, ApiObject, Kind
 from orchestra.objects.strategies.namespace import FINALIZER
 from orchestra.pb import apiregistration, core, meta
-from orchestra.store.informer import Informer
 
 # Objects with finalizers or a grace period stay for a while. The removal of an object normally queues its
 # namespace. This periodic check covers Events and the objects of aggregated servers, which are not watched

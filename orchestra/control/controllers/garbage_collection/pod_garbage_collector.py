@@ -35,6 +35,7 @@ from orchestra.control.controllers.garbage_collection.plans.pod_garbage_collecto
     waits_for_node_until_ns,
 )
 from orchestra.control.controllers.plans.pods import condition, is_deleting, is_finished
+from orchestra.informers import BY_NODE
 from orchestra.objects.kinds import NODE, POD, SERVICE, ApiObject
 from orchestra.objects.pods.fencing import (
     is_fenced,
@@ -47,7 +48,6 @@ from orchestra.objects.pods.phases import OWN_SERVICES
 from orchestra.objects.pods.readiness import is_marked_node_lost
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
-from orchestra.store.informer import BY_NODE
 
 log = get_logger("controllers.podgc")
 

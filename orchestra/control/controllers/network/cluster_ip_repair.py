@@ -16,6 +16,7 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
 )
 from orchestra.control.controllers.framework.writes import delete_options, unless_gone
+from orchestra.informers import latest
 from orchestra.objects.kinds import IP_ADDRESS, SERVICE, SERVICE_CIDR
 from orchestra.objects.network.cluster_ips import (
     addresses_of,
@@ -25,7 +26,6 @@ from orchestra.objects.network.cluster_ips import (
 )
 from orchestra.objects.network.ranges import KUBERNETES
 from orchestra.pb import networking
-from orchestra.store.informer import latest
 
 # The index of IPAddresses by `NAMESPACE/NAME` of their Service.
 _BY_HOLDER = "holder"

@@ -16,11 +16,11 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
+from orchestra.informers import latest
 from orchestra.objects.kinds import IP_ADDRESS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import addresses_of, owning_service
 from orchestra.objects.network.dns_service import DNS_SERVICE, dns_service, is_served_by_nodes
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
-from orchestra.store.informer import latest
 
 # kubeadm and k3s give kube-dns the tenth address of the Service range, and some manifests hard-code it.
 _CONVENTIONAL_OFFSET = 10

@@ -29,9 +29,9 @@ from orchestra.control.controllers.network.plans.endpoint_slices import (
     lists_components,
     needs_managed_slices,
 )
+from orchestra.informers import latest
 from orchestra.objects.kinds import ENDPOINT_SLICE, ENDPOINTS, SERVICE
 from orchestra.pb import core, discovery
-from orchestra.store.informer import latest
 
 # This controller's cooldown is this many times that of the EndpointSlice controller, because each write of an
 # Endpoints object contains all of its addresses.

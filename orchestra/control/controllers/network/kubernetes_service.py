@@ -15,12 +15,12 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
 )
 from orchestra.control.controllers.framework.writes import OwnWrites
+from orchestra.informers import latest
 from orchestra.objects import intstr
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.cluster_ips import KUBERNETES_SERVICE_KEY
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of
 from orchestra.pb import core, meta
-from orchestra.store.informer import latest
 
 # A function that returns the IP address and the API port of each reachable master.
 ApiEndpoints = Callable[[], Awaitable[Sequence[tuple[str, int]]]]

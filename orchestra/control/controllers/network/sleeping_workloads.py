@@ -18,6 +18,7 @@ from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.network.plans.endpoint_slices import needs_managed_slices
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_deleting
+from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import (
     POD,
     REPLICA_SET,
@@ -31,7 +32,6 @@ from orchestra.objects.kinds.families import ScalableObject
 from orchestra.objects.validation.workload.scale_to_zero import SCALE_TO_ZERO_KINDS, parse_idle_ns
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
 from orchestra.pb import core
-from orchestra.store.informer import Informer, Informers
 
 
 @dataclass(slots=True)

@@ -5,11 +5,11 @@ It is imported when the first Service asks for such routing.
 
 from collections.abc import Callable, Mapping
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.control.controllers.framework.contract import Key, key_of
 from orchestra.control.controllers.network.plans.topology_hints import capacity_of, cpu_by_zone
+from orchestra.informers import Informer
 from orchestra.pb import core
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer
 
 
 class ZoneCapacities:

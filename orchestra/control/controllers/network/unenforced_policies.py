@@ -16,13 +16,13 @@ from orchestra.control.controllers.framework.contract import (
     ReconcileResult,
     requeue_at,
 )
+from orchestra.informers import BY_NODE, latest
 from orchestra.objects.kinds import NETWORK_POLICY, NODE, POD
 from orchestra.objects.pods.network import POLICY_NOT_ENFORCED, why_no_policies
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.traffic.selecting import PolicySelections
 from orchestra.pb import core, networking
-from orchestra.store.informer import BY_NODE, latest
 
 # Events expire after an hour, so the warnings are repeated.
 _REPEAT_INTERVAL_NS: Final = 1800 * NS_PER_SECOND

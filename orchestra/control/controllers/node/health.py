@@ -8,6 +8,7 @@ A *disruption* is a period in which most nodes (partial) or all nodes (full) are
 network is then the likely cause, so eviction slows down to one node per `disrupted_eviction_interval_ms`.
 """
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -18,8 +19,7 @@ from orchestra.control.controllers.node.plans.lifecycle import (
     suspends_evictions,
 )
 from orchestra.control.controllers.node.plans.lost_nodes import LostNodes
-from orchestra.store.events import Recorder
-from orchestra.store.informer import Informer
+from orchestra.informers import Informer
 
 log = get_logger("controllers.node")
 

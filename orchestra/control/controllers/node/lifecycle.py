@@ -20,11 +20,11 @@ from orchestra.control.controllers.node.plans.lifecycle import AgentState, Disru
 from orchestra.control.controllers.node.taint_eviction import EvictionsReconciler
 from orchestra.control.controllers.node.unreachable_nodes import CutOffNodes
 from orchestra.control.controllers.plans.node_shutdown import ShutdownDeadlines
+from orchestra.informers import BY_NODE
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.pods.readiness import SITE_CUT_OFF
 from orchestra.objects.volumes import node_of
 from orchestra.pb import core, storage
-from orchestra.store.informer import BY_NODE
 
 log = get_logger("controllers.node")
 

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -37,7 +38,6 @@ from orchestra.objects.pods.readiness import NODE_CUT_OFF, NODE_NOT_READY
 from orchestra.objects.temporary_replicas import mark_replaceable
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import core
-from orchestra.store.events import Recorder
 
 # How often to reconsider the eviction of an admission webhook's pod, after `reconcile` has postponed it.
 _WEBHOOK_POD_RECHECK_NS = 2 * NS_PER_SECOND

@@ -9,14 +9,14 @@ from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.webhooks.hooks import Hook, WebhookIndex
 from orchestra.base.errors import NotFound
 from orchestra.objects.kinds import NAMESPACE, POD, SERVICE
 from orchestra.objects.kinds.resources import Resource
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.selectors import selector_from_map
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.webhooks.hooks import Hook, WebhookIndex
 
 # The most pods of one webhook that are examined.
 _PODS_MAX: Final = 64

@@ -130,7 +130,7 @@ def _is_only_on(volume: storage.PersistentVolume, node: str) -> bool:
 
 def _is_converted_to_mirror(volume: storage.PersistentVolume) -> bool:
     if volumes.is_mirrored(volume):
-        from orchestra.objects.volumes.mirrors import read_mirror
+        from orchestra.objects.volumes.drbd import read_mirror
 
         # The mirror's own controller reports a damaged record.
         with contextlib.suppress(BadRequest):

@@ -11,9 +11,9 @@ from orchestra.aio.long_work import compute_in_thread
 from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites
+from orchestra.informers import latest
 from orchestra.objects.kinds import VALIDATING_ADMISSION_POLICY
 from orchestra.pb import admissionregistration
-from orchestra.store.informer import latest
 
 
 class PolicyStatusReconciler:

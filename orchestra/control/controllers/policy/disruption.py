@@ -8,6 +8,7 @@ from typing import Any, cast
 
 from orchestra.aio.time_slicing import iterate_time_sliced
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.verbs.evicting import custom_replicas
 from orchestra.control.controllers.framework.contract import (
     DONE,
     ControllerContext,
@@ -19,6 +20,7 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.framework.selector_index import ControllerSelectors
 from orchestra.control.controllers.framework.writes import unless_gone
+from orchestra.informers import Informer, latest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import KINDS, POD, POD_DISRUPTION_BUDGET, ApiObject, Kind, kind_of
 from orchestra.objects.kinds.families import ScalableObject
@@ -26,8 +28,6 @@ from orchestra.objects.policies import budgets
 from orchestra.objects.selectors import NOTHING
 from orchestra.objects.times import ns_of
 from orchestra.pb import policy
-from orchestra.store.informer import Informer, latest
-from orchestra.store.objects.verbs.evicting import custom_replicas
 
 
 class BudgetsReconciler:

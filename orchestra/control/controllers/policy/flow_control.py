@@ -23,10 +23,10 @@ from orchestra.control.controllers.policy.plans.flow_control import (
     is_outdated_default,
     with_dangling_condition,
 )
+from orchestra.informers import Informer
 from orchestra.objects.kinds import FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION
 from orchestra.objects.kinds.families import ObjectWithSpec
 from orchestra.objects.policies.flow_defaults import DEFAULT_FLOW_SCHEMAS, DEFAULT_PRIORITY_LEVELS
-from orchestra.store.informer import Informer
 
 # The only queue key. There are few such objects, and a change of a level can affect any schema.
 _ALL: Final = "all"

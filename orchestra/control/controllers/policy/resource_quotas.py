@@ -18,6 +18,7 @@ from orchestra.control.controllers.framework.contract import (
     key_of,
     requeue_at,
 )
+from orchestra.informers import Informer, latest
 from orchestra.objects.kinds import (
     DEVICE_CLASS,
     POD,
@@ -32,7 +33,6 @@ from orchestra.objects.policies import quotas
 from orchestra.objects.policies.amounts import Amounts
 from orchestra.objects.quantity import ZERO
 from orchestra.pb import core
-from orchestra.store.informer import Informer, latest
 
 
 @dataclass(slots=True)

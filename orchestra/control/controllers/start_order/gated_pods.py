@@ -2,10 +2,10 @@
 
 import asyncio
 
+from orchestra.informers import Informer
+from orchestra.informers.change_detection import METADATA, SPEC
 from orchestra.objects.pods.start_order import waits_for_start_order
 from orchestra.pb import core
-from orchestra.store.change_detection import METADATA, SPEC
-from orchestra.store.informer import Informer
 
 
 class GatedPods:

@@ -36,6 +36,7 @@ from orchestra.control.controllers.start_order.plan import (
     plan,
 )
 from orchestra.control.controllers.workloads.plans.daemon_sets import node_of
+from orchestra.informers import BY_CONTROLLER, Informer, latest
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import ApiObject
@@ -46,7 +47,6 @@ from orchestra.objects.pods.start_order import SERVICE_LABEL, START_ORDER_GATE, 
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.pb import apps, core
-from orchestra.store.informer import BY_CONTROLLER, Informer, latest
 
 # How often waiting pods are checked without a change in their namespace. The plan also depends on the time,
 # and on the readiness of nodes.

@@ -8,6 +8,7 @@ from orchestra.aio.workqueue import WorkQueue
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.storage.plans.volumes import without_finalizer
+from orchestra.informers import latest
 from orchestra.objects.kinds import (
     PERSISTENT_VOLUME,
     PERSISTENT_VOLUME_CLAIM,
@@ -16,7 +17,6 @@ from orchestra.objects.kinds import (
 )
 from orchestra.objects.volumes import ATTRIBUTES_PROTECTION, attributes_classes_of
 from orchestra.pb import storage
-from orchestra.store.informer import latest
 
 
 class AttributesClassesReconciler:

@@ -21,6 +21,8 @@ from orchestra.control.controllers.framework.writes import OwnWrites
 from orchestra.control.controllers.plans.pods import is_finished
 from orchestra.control.controllers.storage.plans.claims import CANNOT_MIRROR, ClaimObserved, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import BinderStep, plan_inheritance, plan_volume
+from orchestra.informers import latest
+from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
 from orchestra.objects.kinds import (
     NODE,
@@ -33,6 +35,7 @@ from orchestra.objects.kinds import (
 from orchestra.objects.policies.budgets import disrupted_since_ns
 from orchestra.objects.times import ns_of
 from orchestra.objects.volumes import links
+from orchestra.objects.volumes.drbd_support import why_unsupported
 from orchestra.objects.volumes.matching import (
     UNBOUND,
     claim_key,
@@ -41,11 +44,8 @@ from orchestra.objects.volumes.matching import (
     population_id,
     reservation_key,
 )
-from orchestra.objects.volumes.mirror_support import why_unsupported
 from orchestra.objects.volumes.snapshots import source_of
 from orchestra.pb import core, storage
-from orchestra.store.informer import latest
-from orchestra.store.volume_caches import VolumeCaches
 
 # The index of the volumes that are being filled with a copy, by the name of their source.
 _BY_SOURCE = "copy-source"
@@ -254,7 +254,7 @@ class BinderReconciler:
 def _access_of(volume: storage.PersistentVolume | None, pods: Iterable[core.Pod]) -> str:
     if volume is None or volumes.is_provisioned(volume):
         return ""
-    from orchestra.objects.volumes.claim_sources import access_of
+    from orchestra.features.backups.model.claim_sources import access_of
 
     return access_of(volume, pods)
 

@@ -4,6 +4,7 @@ Each claim is owned by its pod, so the garbage collector deletes it with the pod
 """
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import WriteOptions
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.control.controllers.framework.contract import (
     DONE,
@@ -14,13 +15,12 @@ from orchestra.control.controllers.framework.contract import (
 )
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.control.controllers.plans.pods import is_active
+from orchestra.informers.change_detection import NO_PART
+from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.volumes import claim_name
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.pb import core, meta, storage
-from orchestra.store.change_detection import NO_PART
-from orchestra.store.objects import WriteOptions
-from orchestra.store.volume_caches import VolumeCaches
 
 
 class EphemeralVolumesReconciler:

@@ -22,8 +22,11 @@ from orchestra.control.controllers.framework.writes import delete_options, unles
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, is_finished
 from orchestra.control.controllers.storage.plans import missing_data as plans
-from orchestra.control.controllers.storage.plans.copies.restore_placement import NodeData, new_nodes
-from orchestra.control.controllers.storage.volume_copy_inputs import WhyUnplaced
+from orchestra.features.backups.model import folders
+from orchestra.features.volume_copies.control.inputs import WhyUnplaced
+from orchestra.features.volume_copies.control.plans.restore_placement import NodeData, new_nodes
+from orchestra.informers import BY_NODE, Informer, latest
+from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.findings import missing_data
@@ -41,14 +44,12 @@ from orchestra.objects.kinds import (
     Kind,
 )
 from orchestra.objects.pods.readiness import is_ready
-from orchestra.objects.volumes import folder_records, folders, matching
+from orchestra.objects.volumes import folder_records, matching
 from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.folder_uses import CLAIM_PREFIX, CRON_JOB_PREFIX, FolderUse
 from orchestra.objects.volumes.host_paths import host_path_of
 from orchestra.pb import core, storage
-from orchestra.store.folder_caches import FolderCaches, change_records
-from orchestra.store.informer import BY_NODE, Informer, latest
 
 # While data is missing, no event tells of a change of the backups, or of room on the node that has the data.
 _AGAIN: Final = ReconcileResult(requeue_after_ns=10 * NS_PER_SECOND)

@@ -6,20 +6,20 @@ from functools import partial
 from typing import Final
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.encoding import UnreadableObject
 from orchestra.base.errors import ApiError, BadRequest, Forbidden, Invalid, NotFound
 from orchestra.base.units import NS_PER_MS, NS_PER_SECOND
 from orchestra.control.controllers.framework.contract import DONE, ControllerContext, ReconcileResult
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.control.controllers.storage_migration import plans
 from orchestra.control.controllers.storage_migration.rewriting import rewrite_page
+from orchestra.informers import latest
 from orchestra.objects.definition_status import is_migrating
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION, STORAGE_VERSION_MIGRATION, Kind
 from orchestra.objects.strategies.storage_version_migration import RUNNING, has_condition, resource_of
 from orchestra.objects.times import ns_of
 from orchestra.pb.apiextensions import CustomResourceDefinition
 from orchestra.pb.storagemigration import StorageVersionMigration as Migration
-from orchestra.store.informer import latest
-from orchestra.store.objects.encoding import UnreadableObject
 
 _BY_RESOURCE: Final = "resource"
 # The pause after each write, which limits a migration to 200 writes a second.

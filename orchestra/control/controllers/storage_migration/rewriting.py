@@ -4,6 +4,9 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import encode_for_storage
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.control.controllers.framework.writes import run_in_batches
 from orchestra.objects.copying import copy_of
@@ -11,9 +14,6 @@ from orchestra.objects.kinds import ApiObject, Kind, api_version_of, name_of
 from orchestra.objects.kinds.resources import Resource
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, KeyValue, Put, Range
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import encode_for_storage
-from orchestra.store.objects.options import WriteOptions
 
 PAGE_OBJECTS: Final = 32
 _CONCURRENT_WRITES: Final = 4

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import ApiError, DeadlineExceeded, Unavailable
 from orchestra.control.controllers.framework.contract import ControllerContext
 from orchestra.control.controllers.plans.pods import is_active
@@ -22,7 +23,6 @@ from orchestra.objects.kinds import NODE
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of
 from orchestra.pb import core
-from orchestra.store.events import Recorder
 
 
 class PodBackoff:

@@ -33,11 +33,11 @@ from orchestra.control.controllers.workloads.plans.daemon_sets import (
 )
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFailure
 from orchestra.control.controllers.workloads.pod_control import PodControl
+from orchestra.informers.change_detection import METADATA
 from orchestra.objects.kinds import DAEMON_SET, NODE, POD
 from orchestra.objects.times import ns_of
 from orchestra.objects.workloads.controller_revisions import hash_of
 from orchestra.pb import apps, core
-from orchestra.store.change_detection import METADATA
 
 
 def _owner_and_node(pod: core.Pod | None) -> tuple[str, str] | None:

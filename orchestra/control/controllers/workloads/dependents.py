@@ -18,9 +18,9 @@ from orchestra.control.controllers.plans.ownership import (
     remove_owner,
     selector_of,
 )
+from orchestra.informers import BY_CONTROLLER
 from orchestra.objects.kinds import ApiObject, Kind, ObjectT, ObjectT_co
 from orchestra.objects.kinds.families import WorkloadObject
-from orchestra.store.informer import BY_CONTROLLER
 
 OwnerT_co = TypeVar("OwnerT_co", bound=WorkloadObject, covariant=True)
 

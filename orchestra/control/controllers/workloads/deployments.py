@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.authors import AUTHOR, writing_as
 from orchestra.base.errors import AlreadyExists, ApiError, Conflict
 from orchestra.base.log import get_logger
 from orchestra.control.controllers.framework.contract import (
@@ -28,12 +29,11 @@ from orchestra.control.controllers.workloads.plans import (
     deployments,
 )
 from orchestra.control.controllers.workloads.plans.deployments import DeploymentObserved, ReplicaSetChange
+from orchestra.informers import BY_CONTROLLER
 from orchestra.objects.kinds import DEPLOYMENT, POD, REPLICA_SET
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import apps, core
-from orchestra.store.informer import BY_CONTROLLER
-from orchestra.store.objects.authors import AUTHOR, writing_as
 
 log = get_logger("controllers.deployment")
 

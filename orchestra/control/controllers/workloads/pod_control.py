@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import ApiError
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.writes import (
@@ -21,7 +22,6 @@ from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.objects.kinds.families import WorkloadObject
 from orchestra.objects.times import ns_of, time_from_ns
 from orchestra.pb import apps, core
-from orchestra.store.events import Recorder
 
 # More concurrent creates would delay the scheduling and the status updates of the pods that already exist.
 CONCURRENT_CREATES_MAX = 32

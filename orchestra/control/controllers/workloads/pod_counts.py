@@ -8,10 +8,10 @@ from typing import Final
 
 from orchestra.control.controllers.plans.pods import is_active, is_ready
 from orchestra.control.controllers.workloads.plans.replica_sets import UniformPodCounts
+from orchestra.informers import BY_CONTROLLER, Informer, controller_uids
 from orchestra.objects.pods.labels import TOPOLOGY_LABELS, labels_of
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
-from orchestra.store.informer import BY_CONTROLLER, Informer, controller_uids
 
 # The name of the index that groups pods that are alike: they have the same controller and the same labels.
 _BY_OWNER_AND_LABELS: Final = "alike"

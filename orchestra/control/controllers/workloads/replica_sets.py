@@ -36,6 +36,7 @@ from orchestra.control.controllers.workloads.plans.replica_sets import (
 )
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
 from orchestra.control.controllers.workloads.pod_counts import PodCounter
+from orchestra.informers import BY_CONTROLLER
 from orchestra.objects.kinds import (
     DEPLOYMENT,
     NODE,
@@ -47,7 +48,6 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds.families import ReplicaSetLike
 from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.pb import core
-from orchestra.store.informer import BY_CONTROLLER
 
 # The source component of the Events that each controller records.
 _COMPONENTS: Mapping[Kind, str] = {

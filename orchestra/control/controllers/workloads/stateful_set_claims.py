@@ -10,6 +10,7 @@ without the ordinal: `default/data-db`.
 from collections.abc import Collection, Iterable
 
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver.recorder import Recorder
 from orchestra.base.errors import AlreadyExists, ApiError, Conflict
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.failover import ClaimReader
@@ -29,7 +30,6 @@ from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, STATEFUL_SET
 from orchestra.objects.workloads.replica_claims import replica_claims_of
 from orchestra.objects.workloads.stateful_sets import claim_name, split_ordinal
 from orchestra.pb import apps, core, meta
-from orchestra.store.events import Recorder
 
 # The name of the index of claims, and of the index of StatefulSets, by stem.
 _STEM = "claim-stem"

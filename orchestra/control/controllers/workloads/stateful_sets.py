@@ -39,10 +39,10 @@ from orchestra.control.controllers.workloads.plans.replica_sets import ReplicaFa
 from orchestra.control.controllers.workloads.plans.stateful_sets import StatefulSetObserved, revision_of
 from orchestra.control.controllers.workloads.pod_control import PodChanges, PodControl
 from orchestra.control.controllers.workloads.stateful_set_claims import StatefulSetClaims
+from orchestra.informers.change_detection import NO_PART
 from orchestra.objects.kinds import NODE, POD, STATEFUL_SET
 from orchestra.objects.workloads.stateful_sets import split_ordinal
 from orchestra.pb import apps, core
-from orchestra.store.change_detection import NO_PART
 
 
 class StatefulSetReconciler:

@@ -18,7 +18,7 @@ from orchestra.control.scheduling.model.work_budget import WorkBudget
 from orchestra.objects.pods.isolation import cdi_devices_of
 from orchestra.objects.pods.network import gives_pods_addresses, why_no_policies
 from orchestra.objects.pods.resources import amounts_of
-from orchestra.objects.volumes.mirror_support import why_unsupported
+from orchestra.objects.volumes.drbd_support import why_unsupported
 from orchestra.pb import core
 
 K = TypeVar("K", bound=Hashable)

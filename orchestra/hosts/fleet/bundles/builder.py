@@ -13,9 +13,10 @@ from pathlib import Path
 
 from orchestra.base.dashboard_libraries import REMEDY, lacks_libraries
 from orchestra.base.errors import OrchestraError
+from orchestra.features.backups.hosts.debian import RESTIC
+from orchestra.features.backups.hosts.provider import locked_or_debians, locked_package, locked_restic
 from orchestra.hosts.debian.archive import ArchiveUnreachable, DebianArchive
 from orchestra.hosts.debian.programs import DebianProgram, cached_program, newest_program
-from orchestra.hosts.debian.restic import RESTIC
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.bundles import wheels
 from orchestra.hosts.fleet.bundles.archives import CACHED_ARCHIVES_MAX, BundlePart, pack
@@ -23,7 +24,6 @@ from orchestra.hosts.fleet.bundles.platform import HostPlatform, format_version
 from orchestra.hosts.fleet.bundles.pythons import OLDEST_PYTHON, locked_python
 from orchestra.hosts.fleet.bundles.releases import PARTS, Bundle, is_downloaded
 from orchestra.hosts.fleet.bundles.source import ReleaseSource, read_source
-from orchestra.hosts.restic import locked_or_debians, locked_package, locked_restic
 from orchestra.images.workspace import BuildWorkspace, open_workspace
 from orchestra.locked import PYTHON_FILE, has_binary_builds
 from orchestra.locked.conda import CHANNEL_VARIABLE, CondaPackage, packages_for, python_version

@@ -22,10 +22,10 @@ from pathlib import Path
 from typing import Final
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic.locating import BUNDLE_LINK as RESTIC_LINK
-from orchestra.base.system.haproxy import BUNDLE_EXECUTABLE_PATH as HAPROXY
-from orchestra.base.system.haproxy import BUNDLE_LINK, SYSTEM_FOLDERS
-from orchestra.base.system.wireguard import BUNDLE_LINK as WIREGUARD_LINK
+from orchestra.features.backups.restic.locating import BUNDLE_LINK as RESTIC_LINK
+from orchestra.features.ingress.model.haproxy_program import BUNDLE_EXECUTABLE_PATH as HAPROXY
+from orchestra.features.ingress.model.haproxy_program import BUNDLE_LINK, SYSTEM_FOLDERS
+from orchestra.features.mesh.model.wireguard_program import BUNDLE_LINK as WIREGUARD_LINK
 from orchestra.hosts.debian.programs import DebianProgram
 from orchestra.hosts.fleet.bundles import python_copy
 from orchestra.hosts.fleet.bundles.archives import BundlePart, short_hash

@@ -4,7 +4,7 @@ Uninstalling deletes the cluster's store, and with it the PersistentVolume objec
 folders. So `record_kept_volumes` writes a manifest of these objects next to the folders. When the host
 becomes a node again, `adopt_kept_volumes` creates them in the cluster. Each is reserved for its former claim,
 so a new claim with the same namespace and name gets the data. The manifest also has the "data objects" of the
-Compose projects that use the volumes (see `projects.py`).
+Compose projects that use the volumes (see `features/compose/hosts.py`).
 
 A "provisioned" volume is one whose folder Orchestra has created.
 """
@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.features.compose.hosts import DataObject, data_objects_for, follow_renamed_node
 from orchestra.hosts.fleet.cluster_client import SshClusterClient
-from orchestra.hosts.fleet.kept.projects import DataObject, data_objects_for, follow_renamed_node
 from orchestra.hosts.fleet.remote import RemoteHost
 from orchestra.hosts.fleet.ssh.shell import CommandFailed
 from orchestra.hosts.services.layout import AGENT, DATA_DIRS
@@ -28,9 +28,9 @@ from orchestra.objects.syntax.documents import read_value
 from orchestra.objects.syntax.tree import Unreadable
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.objects.volumes.copies import COPIES
+from orchestra.objects.volumes.drbd import MIRROR_FOLDER, Mirror, write_mirror
+from orchestra.objects.volumes.drbd_readiness import has_only_current_copy, record_of
 from orchestra.objects.volumes.matching import CONFIRMING_PATCH, SUPERSEDED, UNCONFIRMED
-from orchestra.objects.volumes.mirror_readiness import has_only_current_copy, record_of
-from orchestra.objects.volumes.mirrors import MIRROR_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.snapshots import is_snapshot_volume
 from orchestra.objects.volumes.versions import VERSION
 from orchestra.pb import PARSE_ERRORS, core, meta, storage

@@ -1,4 +1,4 @@
 """The decisions of the admission plugins for pods, as pure functions.
 
-The plugins in `orchestra.store.objects` read the objects that a decision needs, and call these functions.
+The plugins in `orchestra.apiserver` read the objects that a decision needs, and call these functions.
 """

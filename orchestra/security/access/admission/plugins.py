@@ -10,6 +10,9 @@ from itertools import islice
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from orchestra.apiserver.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
+from orchestra.apiserver.authors import Author
+from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import Forbidden, forbidden, invalid, not_found
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.codec import to_manifest
@@ -60,9 +63,6 @@ from orchestra.security.auth.model import EVERYTHING, Attributes, User
 from orchestra.security.auth.rules import covers, expand_rules
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Operation, Plugin, Request
-from orchestra.store.objects.authors import Author
-from orchestra.store.objects.encoding import with_expanded_fields
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleLike
@@ -236,7 +236,7 @@ class CallerObjectLimit(_CallerPlugin):
 
 
 class RecordedDeployers(_CallerPlugin):
-    """Records who has written a pod or a pod template that has Docker's socket. See `deployers.py`."""
+    """Records who has written a pod or a pod template that has Docker's socket. See `features/compose/api/deployers.py`."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         # A pod's status and its binding can change its annotations too.
@@ -248,7 +248,7 @@ class RecordedDeployers(_CallerPlugin):
         assert template is not None
         annotations = template.metadata.annotations
         if DOCKER_SOCKET in annotations:
-            from orchestra.security.access.admission.deployers import record_deployers
+            from orchestra.features.compose.api.deployers import record_deployers
 
             await record_deployers(self._gate, self._store, request)
         elif DEPLOYERS in annotations:

@@ -6,6 +6,7 @@ pod's ServiceAccount and one of its signers.
 
 from typing import Final
 
+from orchestra.apiserver.admission.contract import CREATE, Request
 from orchestra.base.errors import invalid
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.kinds import NODE, POD, SERVICE_ACCOUNT
@@ -18,7 +19,6 @@ from orchestra.security.access.admission.certificate_signing import may_for_sign
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.calls import CALLER
 from orchestra.security.auth.model import Attributes
-from orchestra.store.objects.admission.contract import CREATE, Request
 
 _CLOCK_SKEW_SECONDS: Final = 300
 # With this verb, a role lets a node ask a signer that the pod does not name. The resource is the signer's

@@ -3,6 +3,7 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
+from orchestra.apiserver.admission.contract import CREATE, UPDATE, Plugin, Request
 from orchestra.base.errors import Violation
 from orchestra.objects.generic.validation import stored_violations, template_violations
 from orchestra.objects.kinds import CONTROLLER_REVISION, ApiObject
@@ -11,7 +12,6 @@ from orchestra.objects.pods.admission.exemptions import WORKLOAD_KINDS, copy_exe
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import EVERYTHING
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
 
 if TYPE_CHECKING:
     from orchestra.pb import apps

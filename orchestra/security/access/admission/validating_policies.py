@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.apiserver.admission.contract import CREATE, UPDATE, Plugin, Request
+from orchestra.apiserver.authors import Author
 from orchestra.base.errors import Forbidden, Violation, invalid
 from orchestra.objects.kinds import (
     MUTATING_ADMISSION_POLICY,
@@ -15,8 +17,6 @@ from orchestra.objects.kinds.registry import Registry
 from orchestra.security.access.calls import CALLER
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.auth.model import Attributes, User, service_account_user
-from orchestra.store.objects.admission.contract import CREATE, UPDATE, Plugin, Request
-from orchestra.store.objects.authors import Author
 
 if TYPE_CHECKING:
     from orchestra.objects.cel import AccessCheck, AccessDecision

@@ -17,6 +17,8 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
+from orchestra.features.sign_in.control.providers import SignIn
+from orchestra.informers import Informer
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
 from orchestra.security.access.authn.credential_cache import CredentialCache
@@ -26,7 +28,6 @@ from orchestra.security.access.authn.provider_users import (
     check_not_revoked,
     check_requester,
 )
-from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
 from orchestra.security.auth import model, node_authorizer
@@ -34,7 +35,6 @@ from orchestra.security.auth.model import AUTHENTICATED, SUPERUSERS, UNSECURED, 
 from orchestra.security.auth.tokens import token_hash, token_id
 from orchestra.security.pki.certificates import subject_of
 from orchestra.security.pki.service_account_tokens import API_AUDIENCES, Claims, verify
-from orchestra.store.informer import Informer
 
 _TOKENS_CACHED: Final = 2048
 _EXTRA_PREFIX: Final = "authentication.kubernetes.io/"

@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Final
 
 from orchestra.aio.backoff import Backoff
+from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.base.clock import Clock
 from orchestra.base.errors import ApiError, BadRequest, Conflict, OrchestraError, Unavailable
 from orchestra.base.log import get_logger
@@ -35,7 +36,6 @@ from orchestra.store.mvcc.model import (
     Put,
     Range,
 )
-from orchestra.store.objects.guarded_store import GuardedStore
 
 log = get_logger("access")
 

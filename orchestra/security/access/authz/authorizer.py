@@ -8,7 +8,9 @@ for a ClusterRoleBinding. KIND is User (also for a ServiceAccount) or Group.
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Forbidden
+from orchestra.informers import Informer, Informers
 from orchestra.objects.kinds import (
     CLUSTER_ROLE,
     CLUSTER_ROLE_BINDING,
@@ -22,9 +24,7 @@ from orchestra.pb import rbac
 from orchestra.security.auth.model import Attributes, User
 from orchestra.security.auth.node_authorizer import allows_node_or_join_token
 from orchestra.security.auth.rules import allows, binding_subject_keys, user_subject_keys
-from orchestra.store.informer import Informer, Informers
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
 
 if TYPE_CHECKING:
     from orchestra.objects.kinds.families import RoleBindingLike, RoleLike

@@ -7,6 +7,8 @@ What agents report in their sessions is checked in `control/agents`, token reque
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from orchestra.apiserver.admission.contract import CREATE, DELETE, UPDATE, Request
+from orchestra.informers import BY_NODE, Informer
 from orchestra.objects import kinds
 from orchestra.objects.certificate_requests import parse_certificate_request
 from orchestra.objects.codec.zero_values import same
@@ -20,8 +22,6 @@ from orchestra.objects.pods.static_pods import MIRROR, mirrored_hash
 from orchestra.objects.volumes import are_bound, claim_names
 from orchestra.pb import core
 from orchestra.security.auth.model import NODE_PREFIX, Attributes
-from orchestra.store.informer import BY_NODE, Informer
-from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Request
 
 if TYPE_CHECKING:
     from orchestra.pb import certificates, storage

@@ -22,6 +22,7 @@ from typing import Any, Final, TypeVar
 from orchestra.aio.long_work import CURRENT_FLOW_ACCOUNT, FlowAccount
 from orchestra.aio.prometheus import Metrics
 from orchestra.base.excused_waits import excused_wait
+from orchestra.informers import Informer
 from orchestra.objects.kinds import (
     FLOW_SCHEMA,
     PRIORITY_LEVEL_CONFIGURATION,
@@ -45,7 +46,6 @@ from orchestra.security.auth.flows.fair_queuing import (
 )
 from orchestra.security.auth.flows.flow_schemas import FlowClass, FlowClassifier
 from orchestra.security.auth.model import Attributes, User
-from orchestra.store.informer import Informer
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.certificates import server_context
+from orchestra.aio.rpc.native.certificates import server_context
 from orchestra.images.distribution.client import download
 from orchestra.images.distribution.errors import RegistryError
 from orchestra.images.distribution.session import RegistrySession

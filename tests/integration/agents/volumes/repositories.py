@@ -8,16 +8,16 @@ import socket
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
-from orchestra.master.backups.destinations import LocalFolder
-from orchestra.master.backups.job import Traffic
-from orchestra.master.backups.restic import repository
-from orchestra.master.backups.restic.gateway import Access, Gateway
+from orchestra.features.backups.control.destinations import LocalFolder
+from orchestra.features.backups.control.job import Traffic
+from orchestra.features.backups.control.restic import repository
+from orchestra.features.backups.control.restic.gateway import Access, Gateway
+from orchestra.features.backups.restic.keys import Key, Password, file_name, temporary_key
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.restic_v1_pb2 import ResticTask, RestRequest
+from orchestra_agent.features.volume_copies.copier.frames import FrameStream, Interrupted
+from orchestra_agent.features.volume_copies.copier.verbs import run_command
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.frames import FrameStream, Interrupted
-from orchestra_agent.volumes.copier.verbs import run_command
 
 
 class Repository:

@@ -18,17 +18,17 @@ import pytest
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.trees_v1_pb2 import Block, Entry
+from orchestra_agent.features.volume_copies.copier import tree
+from orchestra_agent.features.volume_copies.copier.frames import FrameStream
+from orchestra_agent.features.volume_copies.copier.live.changes import SETTLED_NS
+from orchestra_agent.features.volume_copies.copier.pause import paused
+from orchestra_agent.features.volume_copies.copier.tree import BLOCK_BYTES
+from orchestra_agent.features.volume_copies.copier.verbs import run_command
 from orchestra_agent.node.tree_removal import remove_tree
 from orchestra_agent.runtime.spawner.control_groups import cgroupfs
 from orchestra_agent.runtime.spawner.control_groups.cgroups import Cgroups, node_group
 from orchestra_agent.runtime.spawner.linux import process_tags, syscalls
 from orchestra_agent.volumes import freezer
-from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.live.changes import SETTLED_NS
-from orchestra_agent.volumes.copier.pause import paused
-from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
-from orchestra_agent.volumes.copier.verbs import run_command
 from tests.integration.agents.volumes.trees import change, facts
 from tests.needs import needs_root
 

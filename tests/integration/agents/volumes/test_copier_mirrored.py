@@ -8,7 +8,7 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects.volumes.copies import NO_ROOM
-from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER, MOUNT_FOLDER
+from orchestra.objects.volumes.drbd import MIRRORED_DATA_FOLDER, MOUNT_FOLDER
 from tests.integration.agents.volumes.test_copier import facts, run
 from tests.needs import needs_root
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.volumes.copier.folder_names import HALF_RESTORED
-from orchestra_agent.volumes.copier.in_place import replace_entries
+from orchestra_agent.features.backups.copier.in_place import replace_entries
+from orchestra_agent.volumes.persistent_volumes.folder_names import HALF_RESTORED
 from orchestra_agent.volumes.persistent_volumes.folder_places import half_restored_folder
 from tests.integration.agents.volumes.repositories import Repository
 from tests.needs import needs, needs_root

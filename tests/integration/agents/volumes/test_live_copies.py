@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.volumes.copier.live import changes, fanotify, inotify
-from orchestra_agent.volumes.copier.live.changes import is_settled, tracking
-from orchestra_agent.volumes.copier.live.policy import CopyPolicy
-from orchestra_agent.volumes.copier.pause import paused
+from orchestra_agent.features.volume_copies.copier.live import changes, fanotify, inotify
+from orchestra_agent.features.volume_copies.copier.live.changes import is_settled, tracking
+from orchestra_agent.features.volume_copies.copier.live.policy import CopyPolicy
+from orchestra_agent.features.volume_copies.copier.pause import paused
 from tests.integration.agents.volumes.repositories import Repository
 from tests.integration.agents.volumes.test_copier import copy
 from tests.integration.agents.volumes.trees import change, facts

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.volumes.mirrors import file_system
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
-from orchestra_agent.volumes.mirrors.drbd import Resource
-from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.features.drbd import file_system
+from orchestra_agent.features.drbd.copy_files import CopyFiles
+from orchestra_agent.features.drbd.mounter import Mounter
+from orchestra_agent.features.drbd.resource import Resource
 from tests.needs import needs, needs_root
 
 pytestmark = [needs_root, needs("mke2fs")]

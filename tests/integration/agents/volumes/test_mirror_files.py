@@ -14,19 +14,19 @@ import pytest
 
 from orchestra.objects import volumes
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.features.drbd import file_system
+from orchestra_agent.features.drbd.copy_files import CopyFiles, image_bytes
+from orchestra_agent.features.drbd.mounter import Mounter
+from orchestra_agent.features.drbd.pod_guard import kill_processes
+from orchestra_agent.features.drbd.programs import run
+from orchestra_agent.features.drbd.resource import Resource, are_flushes_redundant
+from orchestra_agent.features.drbd.services import WorkerServices
+from orchestra_agent.features.drbd.status import Device
+from orchestra_agent.features.drbd.steps import CopyLabel
+from orchestra_agent.features.drbd.worker import MirrorWorker
 from orchestra_agent.node.pressure import EvictionSignal
 from orchestra_agent.settings import AgentSettings
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mirrors import file_system
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles, image_bytes
-from orchestra_agent.volumes.mirrors.drbd import Resource, are_flushes_redundant
-from orchestra_agent.volumes.mirrors.drbd_status import Device
-from orchestra_agent.volumes.mirrors.mounter import Mounter
-from orchestra_agent.volumes.mirrors.pod_guard import kill_processes
-from orchestra_agent.volumes.mirrors.programs import run
-from orchestra_agent.volumes.mirrors.services import WorkerServices
-from orchestra_agent.volumes.mirrors.steps import CopyLabel
-from orchestra_agent.volumes.mirrors.worker import MirrorWorker
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from orchestra_agent.volumes.persistent_volumes.known_volumes import KnownVolumes, saved_volumes
 from tests.mirrored_volumes import mirrored_volume

@@ -11,10 +11,10 @@ import subprocess
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.restic.browsing import read_file
+from orchestra.features.backups.control.restic.browsing import read_file
+from orchestra_agent.features.volume_copies.copier import tree
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier import tree
-from orchestra_agent.volumes.copier.folder_names import work_folder_of
+from orchestra_agent.volumes.persistent_volumes.folder_names import work_folder_of
 from tests.integration.agents.volumes.repositories import Repository
 from tests.needs import needs, needs_root
 
@@ -87,7 +87,7 @@ def descend(name, levels):
 @pytest.mark.parametrize("levels", [0, 20, 25])
 def test_odd_files_come_back_at_any_depth(levels, data, tmp_path, monkeypatch):
     # Otherwise all files count as being written, and are saved a second time without restic.
-    monkeypatch.setattr("orchestra_agent.volumes.copier.live.changes.SETTLED_NS", 0)
+    monkeypatch.setattr("orchestra_agent.features.volume_copies.copier.live.changes.SETTLED_NS", 0)
     with contextlib.chdir(data):
         descend("d" * 200, levels)
         fill_with_odd_files()

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from orchestra_agent.features.backups.copier.confinement import Confinement, Place
 from orchestra_agent.runtime.spawner.linux import syscalls
-from orchestra_agent.volumes.copier.confinement import Confinement, Place
 from tests.integration.agents.volumes.repositories import Repository
 from tests.needs import needs, needs_root
 

@@ -6,12 +6,12 @@ import time
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra_agent.volumes.copier.frames import Interrupted
-from orchestra_agent.volumes.persistent_volumes.unfinished_restores import (
+from orchestra_agent.features.backups.unfinished_restores import (
     KEEP_SECONDS,
     recorded,
     remove_abandoned,
 )
+from orchestra_agent.features.volume_copies.copier.frames import Interrupted
 from tests.integration.agents.volumes.repositories import Repository
 from tests.integration.agents.volumes.test_odd_files import facts
 from tests.needs import needs, needs_root

@@ -8,16 +8,16 @@ import os
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic import locating
-from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER, MOUNT_FOLDER
+from orchestra.features.backups.restic import locating
+from orchestra.objects.volumes.drbd import MIRRORED_DATA_FOLDER, MOUNT_FOLDER
 from orchestra.pb.copies_v1_pb2 import CopyCommand
 from orchestra.pb.restic_v1_pb2 import ResticTask
-from orchestra_agent.volumes.copier.frames import FrameStream
-from orchestra_agent.volumes.copier.tree import opened
-from orchestra_agent.volumes.copier.verbs import run_command
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
-from orchestra_agent.volumes.mirrors.drbd import Resource
-from orchestra_agent.volumes.mirrors.mounter import Mounter
+from orchestra_agent.features.drbd.copy_files import CopyFiles
+from orchestra_agent.features.drbd.mounter import Mounter
+from orchestra_agent.features.drbd.resource import Resource
+from orchestra_agent.features.volume_copies.copier.frames import FrameStream
+from orchestra_agent.features.volume_copies.copier.tree import opened
+from orchestra_agent.features.volume_copies.copier.verbs import run_command
 from tests.integration.agents.volumes.repositories import Repository
 from tests.integration.backups.restic_clusters import remove_restic
 from tests.needs import needs

@@ -5,8 +5,8 @@ import os
 import stat
 from pathlib import Path
 
+from orchestra_agent.features.volume_copies.copier.tree import BLOCK_BYTES
 from orchestra_agent.node.tree_removal import remove_tree
-from orchestra_agent.volumes.copier.tree import BLOCK_BYTES
 
 
 def facts(root):

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import grpc.aio
 import pytest
 
-from orchestra.api.etcd.server import EtcdServer
+from orchestra.features.etcd_api.server import EtcdServer
 from orchestra.pb import etcd_lock_pb2 as lock_pb
 from orchestra.pb import etcd_lock_pb2_grpc as lock_grpc
 from orchestra.store.mvcc.model import Range

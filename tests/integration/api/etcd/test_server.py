@@ -8,7 +8,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from orchestra.api.etcd.server import EtcdServer
+from orchestra.features.etcd_api.server import EtcdServer
 from orchestra.pb import etcd_cluster_pb2 as cluster_pb
 from orchestra.pb import etcd_cluster_pb2_grpc as cluster_grpc
 from orchestra.pb import etcd_lock_pb2 as lock_pb

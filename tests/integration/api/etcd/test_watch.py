@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 import grpc.aio
 import pytest
 
-from orchestra.api.etcd.encoding import RESPONSE_BYTES, EventEncoder
-from orchestra.api.etcd.header import HeaderFactory
-from orchestra.api.etcd.server import EtcdServer
-from orchestra.api.etcd.watch import WatchService
+from orchestra.features.etcd_api.encoding import RESPONSE_BYTES, EventEncoder
+from orchestra.features.etcd_api.header import HeaderFactory
+from orchestra.features.etcd_api.server import EtcdServer
+from orchestra.features.etcd_api.watch import WatchService
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.pb import etcd_rpc_pb2_grpc as rpc
 from orchestra.store.kv.watch_hub import BATCH_EVENTS

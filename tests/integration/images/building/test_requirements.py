@@ -5,11 +5,11 @@ import tarfile
 
 import pytest
 
-from orchestra.images.building.build import Recipe, build, build_and_check
-from orchestra.images.building.images import BuildError
+from orchestra.features.registry.building.build import Recipe, build, build_and_check
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_manifest
 from orchestra.images.oci.platforms import platform_of
+from orchestra.images.trees import BuildError
 from tests.unit.images.building.sources import cluster, folder, target, wheel
 
 

@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 
 import aiohttp
 
+from orchestra.apiserver import ObjectStore
 from orchestra.hosts.local.addresses import free_ports
 from orchestra.security.access.calls import CALLER, Caller
-from orchestra.store.objects import ObjectStore
 from tests.integration.kubernetes.real_kubernetes import Programs
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore

@@ -10,7 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.objects.network.endpoint_conditions import is_ready
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra_agent.daemon.sites import SiteSupport
+from orchestra_agent.features.mesh.sites import SiteSupport
 from orchestra_agent.masters.session.master_session import MasterSession
 from orchestra_agent.masters.session.registration import Registration
 from orchestra_agent.network.node_network import NetworkListener, NodeNetwork

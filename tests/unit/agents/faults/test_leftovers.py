@@ -1,9 +1,9 @@
 """What a daemon finds of earlier faults, and which ports faults spare."""
 
 from orchestra.pb.faults_v1_holders_pb2 import Daemon, HeldFault, Order
-from orchestra_agent.faults.effects import end_faults
-from orchestra_agent.faults.packets import ssh_ports
-from orchestra_agent.faults.records import RecordFile
+from orchestra_agent.features.chaos.effects import end_faults
+from orchestra_agent.features.chaos.packets import ssh_ports
+from orchestra_agent.features.chaos.records import RecordFile
 
 
 def test_a_record_is_taken_over_only_from_a_holder_that_is_gone(tmp_path):

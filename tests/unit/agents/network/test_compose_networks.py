@@ -6,15 +6,15 @@ import pytest
 from dns.rcode import Rcode
 from dns.rdatatype import RdataType
 
-from orchestra.objects.network.compose.names import names_in
-from orchestra.objects.network.compose.pods import RUN_LABEL, compose_pod_of
+from orchestra.features.compose.networks.names import names_in
+from orchestra.features.compose.networks.pods import RUN_LABEL, compose_pod_of
 from orchestra.objects.network.dns_aliases import COMPOSE_NAMES
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
-from orchestra_agent.network.compose.directory import ComposeDirectory
-from orchestra_agent.network.compose.separator import separation_of
-from orchestra_agent.network.dns.compose_names import ComposeNames
+from orchestra_agent.features.compose.directory import ComposeDirectory
+from orchestra_agent.features.compose.names import ComposeNames
+from orchestra_agent.features.compose.separator import separation_of
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, parse_name
 from orchestra_agent.network.dns.zone import Zone
 from orchestra_agent.network.services.catalog import LocalComposePod, ServiceCatalog

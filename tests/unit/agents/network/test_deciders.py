@@ -14,11 +14,11 @@ from orchestra.linux.rtnetlink import Route
 from orchestra.objects.network.dns_service import dns_service
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
+from orchestra_agent.features.load_balancers.candidates import announced_addresses
 from orchestra_agent.network.addressing.ipam import AddressPool, ComposePod, NoFreeAddress
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.load_balancer.candidates import announced_addresses
-from orchestra_agent.network.load_balancer.health_state import ServiceHealth
-from orchestra_agent.network.load_balancer.node_health import health_page
+from orchestra_agent.network.health_checks.health_state import ServiceHealth
+from orchestra_agent.network.health_checks.node_health import health_page
 from orchestra_agent.network.netfilter import iptables, kernel_services
 from orchestra_agent.network.netfilter.ruleset import Ruleset, keep_positions
 from orchestra_agent.network.prerequisites import find_overlap

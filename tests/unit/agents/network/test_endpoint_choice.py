@@ -4,7 +4,7 @@ import pytest
 
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core, discovery
-from orchestra_agent.network.load_balancer.candidates import is_candidate, weight
+from orchestra_agent.features.load_balancers.candidates import is_candidate, weight
 from orchestra_agent.network.services.endpoints import endpoints_of
 
 PORT = core.ServicePort(port=80)

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from orchestra.pb import core, discovery
-from orchestra_agent.network.ingress import endpoints as ingress
+from orchestra_agent.features.ingress import endpoints as ingress
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL, Address, ProxyRoute, routes_of
 from orchestra_agent.network.services.sites import SiteView

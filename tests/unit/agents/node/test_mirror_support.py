@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.node.mirror_support import MirrorSupport, missing_requirements
+from orchestra_agent.features.drbd.support import MirrorSupport, missing_requirements
 
 PROGRAMS = "drbdsetup drbdmeta mkfs.ext4 resize2fs losetup mount umount nft modprobe"
 LOOP = "kernel/drivers/block/loop.ko.zst:\n"

@@ -9,13 +9,13 @@ from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from orchestra.aio.prometheus import Metrics
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.objects.kinds import POD_CERTIFICATE_REQUEST
 from orchestra.objects.pod_certificates import outcome_of
 from orchestra.objects.validation.pod_certificates import KEY_TYPES
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
 from orchestra_agent.volumes.certificates.manager import CertificateManager
 from orchestra_agent.volumes.failures import VolumeFailure

@@ -1,6 +1,6 @@
 """The files that backups leave out, when a restore replaces their folder."""
 
-from orchestra_agent.volumes.copier.kept_files import carry_over, excluded_in
+from orchestra_agent.features.volume_copies.copier.kept_files import carry_over, excluded_in
 
 
 def tree(top, *files):

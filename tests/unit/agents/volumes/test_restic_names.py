@@ -2,8 +2,8 @@
 
 import random
 
-from orchestra.base.restic.nodes import decode_tree, encode_time, encode_tree, mtime_of
-from orchestra_agent.volumes.copier.live.policy import CopyPolicy
+from orchestra.features.backups.restic.nodes import decode_tree, encode_time, encode_tree, mtime_of
+from orchestra_agent.features.volume_copies.copier.live.policy import CopyPolicy
 
 
 def test_any_name_survives_a_tree():

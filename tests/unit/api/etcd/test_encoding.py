@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from orchestra.api.etcd.encoding import KeyValueEncoder, encoded_txn
-from orchestra.api.etcd.header import HeaderFactory
-from orchestra.api.etcd.responses import fill_range, fill_txn
+from orchestra.features.etcd_api.encoding import KeyValueEncoder, encoded_txn
+from orchestra.features.etcd_api.header import HeaderFactory
+from orchestra.features.etcd_api.responses import fill_range, fill_txn
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.model import DeleteResult, KeyValue, PutResult, RangeResult, TxnResult
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.api.etcd.errors import EtcdError
-from orchestra.api.etcd.read_limits import check_reads
+from orchestra.features.etcd_api.errors import EtcdError
+from orchestra.features.etcd_api.read_limits import check_reads
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, DeleteRange, Put, Range, Txn
 from tests.memory_store import MemoryStore
 

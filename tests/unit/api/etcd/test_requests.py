@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.api.etcd.errors import (
+from orchestra.features.etcd_api.errors import (
     COMPACTED,
     EMPTY_KEY,
     INVALID_SORT_OPTION,
@@ -13,7 +13,7 @@ from orchestra.api.etcd.errors import (
     EtcdError,
     RpcStatus,
 )
-from orchestra.api.etcd.requests import put_of, range_of, txn_of
+from orchestra.features.etcd_api.requests import put_of, range_of, txn_of
 from orchestra.pb import etcd_rpc_pb2 as pb
 from orchestra.store.mvcc.commands import decode, put_command
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn

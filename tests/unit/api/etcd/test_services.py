@@ -6,11 +6,11 @@ import random
 import pytest
 
 from orchestra.aio.rpc.contract import Aborted
-from orchestra.api.etcd.errors import EtcdError
-from orchestra.api.etcd.handlers import CHECK_SECONDS, MethodFactory
-from orchestra.api.etcd.header import HeaderFactory
-from orchestra.api.etcd.lease import LeaseService
-from orchestra.api.etcd.maintenance import MaintenanceService
+from orchestra.features.etcd_api.errors import EtcdError
+from orchestra.features.etcd_api.handlers import CHECK_SECONDS, MethodFactory
+from orchestra.features.etcd_api.header import HeaderFactory
+from orchestra.features.etcd_api.lease import LeaseService
+from orchestra.features.etcd_api.maintenance import MaintenanceService
 from orchestra.pb import etcd_cluster_pb2, etcd_rpc_pb2
 from orchestra.security.access.calls import CALLER, Caller
 from orchestra.security.auth.model import User

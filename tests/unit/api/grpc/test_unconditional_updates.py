@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.contract import UPDATE, Plugin
+from orchestra.apiserver.writes.chain import WRITE_TRIES
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Conflict
 from orchestra.objects import kinds
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.contract import UPDATE, Plugin
-from orchestra.store.objects.writes.chain import WRITE_TRIES
 from tests.contract.apis.grpc_api import grpc_api
 from tests.contract.apis.steps import annotated
 from tests.memory_store import MemoryStore

@@ -4,7 +4,8 @@ from ipaddress import ip_network
 
 import pytest
 
-from orchestra.api.grpc.vpn.gateways import (
+from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
+from orchestra.features.vpn.api.gateways import (
     choose_cidr,
     default_node,
     keys_problem,
@@ -12,8 +13,7 @@ from orchestra.api.grpc.vpn.gateways import (
     relay_for,
     routes_problem,
 )
-from orchestra.base.errors import BadRequest, OrchestraError, PreconditionFailed
-from orchestra.cli.printing.wireguard_config import config_text
+from orchestra.features.vpn.commands.wireguard_config import config_text
 from orchestra.objects.names import HOME_LABEL
 from orchestra.objects.network.sites import UPLINK_ANNOTATION
 from orchestra.pb import core

@@ -1,8 +1,8 @@
 """The pods of a converted Compose file are described with the file's own words."""
 
-from orchestra.api.requests.docker_socket.descriptions import describe, workload_key
-from orchestra.compose.containers import list_containers
-from orchestra.compose.conversion.docker_api.details import DETAILS, details_of
+from orchestra.features.compose.api.docker_socket.descriptions import describe, workload_key
+from orchestra.features.compose.containers import list_containers
+from orchestra.features.compose.conversion.docker_api.details import DETAILS, details_of
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.pods.readiness import NODE_NOT_READY

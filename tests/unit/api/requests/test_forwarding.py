@@ -6,12 +6,12 @@ import pytest
 
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.api.requests.forwarding import Forwarding
-from orchestra.api.requests.insight import INSIGHT
+from orchestra.apiserver.guarded_store import WriteBarrier
 from orchestra.base.errors import Unavailable
+from orchestra.features.diagnosis.api.service import INSIGHT
 from orchestra.hosts.fleet.cluster_client import is_busy
 from orchestra.pb.insight_v1_pb2 import Ref
 from orchestra.store.kv.election import Leader
-from orchestra.store.objects.guarded_store import WriteBarrier
 
 FROM_FOLLOWER = SimpleNamespace(invocation_metadata=lambda: [(FORWARDED_BY, "m2")])
 

@@ -9,8 +9,8 @@ from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.web import HttpRequest
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
-from orchestra.api.rest.assembly import rest_api
-from orchestra.store.objects import ObjectStore
+from orchestra.apiserver import ObjectStore
+from orchestra.master.routes import rest_api
 
 
 class Exchange(HttpRequest):

@@ -5,13 +5,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from orchestra.api.rest.compose import worker
-from orchestra.api.rest.compose.handler import BODY_BYTES_MAX, parse_request
-from orchestra.api.rest.compose.limits import REQUESTS_MAX, REQUESTS_PER_USER_MAX, RequestLimit
-from orchestra.api.rest.compose.messages import ClusterFacts, PlanRequest
 from orchestra.base.errors import BadRequest, TooManyRequests
-from orchestra.compose.conversion.stopping import STOPPED
-from orchestra.compose.project import Project
+from orchestra.features.compose.api.pasting import worker
+from orchestra.features.compose.api.pasting.handler import BODY_BYTES_MAX, parse_request
+from orchestra.features.compose.api.pasting.limits import REQUESTS_MAX, REQUESTS_PER_USER_MAX, RequestLimit
+from orchestra.features.compose.api.pasting.messages import ClusterFacts, PlanRequest
+from orchestra.features.compose.conversion.stopping import STOPPED
+from orchestra.features.compose.project import Project
 from orchestra.objects.codec.manifest import from_manifest
 
 DATABASE = """

@@ -10,6 +10,8 @@ import yaml
 
 from orchestra.api.rest import formats
 from orchestra.api.rest.rendering import LARGE_OBJECT_BYTES
+from orchestra.apiserver import WriteOptions
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.base.errors import Forbidden, TooLarge
 from orchestra.base.offloading import YIELD_HOOK
 from orchestra.control.controllers.auth.plans import roles
@@ -24,8 +26,6 @@ from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.objects.trimmed_objects import outline_of, without_large_crd_schemas
 from orchestra.pb import core, networking, rbac
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import WriteOptions
-from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.extensions import EXTENSIONS
 from scripts.cost_fuzzer.growing import base_object, grow, growth_points
 from scripts.cost_fuzzer.sending import Sent

@@ -1,6 +1,6 @@
 """/healthz, /livez, /readyz and /metrics/slis."""
 
-from orchestra.store.objects import ObjectStore
+from orchestra.apiserver import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 

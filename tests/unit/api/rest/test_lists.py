@@ -1,6 +1,6 @@
 """What a list over REST has beyond the contract of all APIs: versions, tokens that age, and its selectors."""
 
-from orchestra.store.objects.lists.continue_tokens import TOKEN_SECONDS
+from orchestra.apiserver.lists.continue_tokens import TOKEN_SECONDS
 from tests.unit.store.samples import pod
 
 PODS = "/api/v1/pods"

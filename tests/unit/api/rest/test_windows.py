@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.objects.kinds import CONFIG_MAP
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest
 from tests.unit.store import samples

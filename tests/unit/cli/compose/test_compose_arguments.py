@@ -7,12 +7,12 @@ import shlex
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.cli.compose.build_options import builder_options
-from orchestra.cli.compose.logs import parse_moment
 from orchestra.cli.main import parse_command_line, run
-from orchestra.compose.loading import MemoryReader, load_project
-from orchestra.compose.model.build import Build
-from orchestra.images.building.dockerfiles import Builder
+from orchestra.features.compose.commands.build_options import builder_options
+from orchestra.features.compose.commands.logs import parse_moment
+from orchestra.features.compose.loading import MemoryReader, load_project
+from orchestra.features.compose.model.build import Build
+from orchestra.features.registry.building.dockerfiles import Builder
 
 PROJECT = """
 services:

@@ -8,12 +8,12 @@ import tarfile
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.compose.data.conflicts import ProjectHere, Write, find_conflicts
-from orchestra.cli.compose.data.engine import find_engine, has_volume_on_disk
-from orchestra.cli.compose.data.migration_plan import DockerState, plan_migration, stop_order
-from orchestra.cli.compose.data.model import COPIED_FROM, DockerContainer, DockerMount
-from orchestra.cli.compose.data.volume_files import chunks_of, files_in_archive
-from orchestra.compose.conversion import Target
+from orchestra.features.compose.commands.data.conflicts import ProjectHere, Write, find_conflicts
+from orchestra.features.compose.commands.data.engine import find_engine, has_volume_on_disk
+from orchestra.features.compose.commands.data.migration_plan import DockerState, plan_migration, stop_order
+from orchestra.features.compose.commands.data.model import COPIED_FROM, DockerContainer, DockerMount
+from orchestra.features.compose.commands.data.volume_files import chunks_of, files_in_archive
+from orchestra.features.compose.conversion import Target
 from orchestra.objects import volumes
 from tests.unit.compose.conversion.converting import NODES, run
 

@@ -3,17 +3,17 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.compose.control.copying import split_service
-from orchestra.cli.compose.control.signals import signal_name
-from orchestra.compose import anonymous_volumes, requests
-from orchestra.compose.containers import list_containers
 from orchestra.control.controllers.plans.pods import pod_from_template
 from orchestra.control.controllers.start_order.dependencies import WorkloadObserved
 from orchestra.control.controllers.start_order.plan import NamespaceObserved, plan
-from orchestra.control.insight import health
+from orchestra.features.backups.model.dumps import dumping_pods
+from orchestra.features.compose import anonymous_volumes, requests
+from orchestra.features.compose.commands.control.copying import split_service
+from orchestra.features.compose.commands.control.signals import signal_name
+from orchestra.features.compose.containers import list_containers
+from orchestra.features.diagnosis.control import health
 from orchestra.objects.network.published_ports import asking_since_ns, is_suspended, publishes_ports
 from orchestra.objects.pods.phases import STATE_PREFIX, STOPPED
-from orchestra.objects.volumes.dumps import dumping_pods
 from orchestra.pb import batch, core, storage
 from orchestra.pb.insight_v1_pb2 import IDLE
 from tests.unit.compose.conversion.converting import run

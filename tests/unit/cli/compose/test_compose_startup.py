@@ -2,13 +2,13 @@
 
 import pytest
 
-from orchestra.cli.compose.deploying import independent_batches
-from orchestra.cli.compose.facts import Machine, is_on_machine
-from orchestra.cli.compose.projects import Workload
-from orchestra.cli.compose.startup import Expectations, StartupTracker, observe
-from orchestra.cli.printing.published_ports import port_lines
-from orchestra.compose.conversion import Target, convert
-from orchestra.compose.loading import MemoryReader, load_project
+from orchestra.features.compose.commands.deploying import independent_batches
+from orchestra.features.compose.commands.facts import Machine, is_on_machine
+from orchestra.features.compose.commands.projects import Workload
+from orchestra.features.compose.commands.startup import Expectations, StartupTracker, observe
+from orchestra.features.compose.conversion import Target, convert
+from orchestra.features.compose.loading import MemoryReader, load_project
+from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.findings import missing_data
 from orchestra.objects.pods.start_order import CONFIG_HASH_LABEL
 from orchestra.objects.volumes.folder_records import FolderRecord

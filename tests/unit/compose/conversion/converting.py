@@ -6,9 +6,9 @@ import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from orchestra.compose.conversion import Conversion, FileInfo, Target, convert
-from orchestra.compose.loading import MemoryReader, load_project
-from orchestra.compose.project import Project
+from orchestra.features.compose.conversion import Conversion, FileInfo, Target, convert
+from orchestra.features.compose.loading import MemoryReader, load_project
+from orchestra.features.compose.project import Project
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.copying import copy_of
 from orchestra.objects.generic.defaults import set_defaults

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.compose import anonymous_volumes
-from orchestra.compose.conversion import ImageFacts
+from orchestra.features.compose import anonymous_volumes
+from orchestra.features.compose.conversion import ImageFacts
 from orchestra.pb import storage
 from tests.unit.compose.conversion.converting import HOME, run, service
 from tests.unit.compose.conversion.test_own_data import NODE, WIKI, with_recorded_data

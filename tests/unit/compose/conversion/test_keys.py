@@ -9,9 +9,9 @@ from typing import Any, get_args, get_origin, get_type_hints, is_typeddict
 
 import pytest
 
-from orchestra.compose.conversion import Target, convert, plan_builds
-from orchestra.compose.model import Model
-from orchestra.compose.project import Project
+from orchestra.features.compose.conversion import Target, convert, plan_builds
+from orchestra.features.compose.model import Model
+from orchestra.features.compose.project import Project
 from tests.unit.compose.conversion.converting import NODES, MemoryFiles
 
 # In the paths below, `*` is a name in a mapping or the first item of a list, and "services.*." is left out.

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.compose.conversion.files import set_data
+from orchestra.features.compose.conversion.files import set_data
 from orchestra.pb import core
 from tests.unit.compose.conversion.converting import NODES, run, service
 

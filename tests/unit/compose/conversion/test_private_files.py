@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestra.compose.conversion import Target, convert
-from orchestra.compose.disk_files import DiskFiles
-from orchestra.compose.loading import DiskReader, load_project
+from orchestra.features.compose.conversion import Target, convert
+from orchestra.features.compose.disk_files import DiskFiles
+from orchestra.features.compose.loading import DiskReader, load_project
 from tests.unit.compose.conversion.converting import NODES, Converted, MemoryFiles, run, service
 
 CONFIG = service("configs: [f]", "configs: {f: {file: conf/sub/app.conf}}")

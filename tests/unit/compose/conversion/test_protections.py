@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.compose.project import ComposeError
+from orchestra.features.compose.project import ComposeError
 from tests.unit.compose.conversion.converting import run, service
 
 PRIVATE = "{exposure: private}"

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.cli.compose.control.saved_files import local_path
-from orchestra.compose.conversion import plan_down
-from orchestra.objects.volumes.project_files import (
+from orchestra.features.compose.commands.control.saved_files import local_path
+from orchestra.features.compose.conversion import plan_down
+from orchestra.features.compose.project_files import (
     FilesOrigin,
     confirmed_origin,
     files_in,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.compose.conversion import ImageFacts
+from orchestra.features.compose.conversion import ImageFacts
 from orchestra.objects import volumes
 from orchestra.pb import core, meta, storage
 from tests.unit.compose.conversion.converting import HOME, NODES, node, run, service

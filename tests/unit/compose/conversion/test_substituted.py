@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.insight.exposure.findings import old_project_findings
+from orchestra.features.diagnosis.control.exposure.findings import old_project_findings
 from orchestra.objects.pods.isolation import OPTIONS_REVISION_LABEL, RUNTIME_LABEL
 from orchestra.objects.pods.start_order import PROTECTED
 from orchestra_agent.pod_model.spec.environment import expand

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from orchestra.compose.conversion import ImageFacts, containers_of, plan_builds
-from orchestra.compose.loading import MemoryReader, load_project
+from orchestra.features.compose.conversion import ImageFacts, containers_of, plan_builds
+from orchestra.features.compose.loading import MemoryReader, load_project
 from orchestra.objects.codec import to_json
 from orchestra.objects.pods import start_order
 from orchestra.objects.pods.fencing import AT_MOST_ONE

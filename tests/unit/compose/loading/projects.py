@@ -7,8 +7,8 @@ refuses those in REFUSED. The first-tier tests use the same projects.
 from dataclasses import dataclass, field
 from textwrap import dedent
 
-from orchestra.compose.loading import MemoryReader, load_project
-from orchestra.compose.project import Project
+from orchestra.features.compose.loading import MemoryReader, load_project
+from orchestra.features.compose.project import Project
 
 
 @dataclass(frozen=True)

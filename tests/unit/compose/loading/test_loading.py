@@ -5,8 +5,8 @@ import typing
 
 import pytest
 
-from orchestra.compose import model
-from orchestra.compose.loading import (
+from orchestra.features.compose import model
+from orchestra.features.compose.loading import (
     PASTED_TEXT_LIMITS,
     DiskReader,
     MemoryReader,
@@ -14,10 +14,10 @@ from orchestra.compose.loading import (
     load_project,
     schema,
 )
-from orchestra.compose.loading.commands import split_command
-from orchestra.compose.project import ComposeError
-from orchestra.compose.rendering import render_json, render_yaml
-from orchestra.compose.units import parse_duration, parse_size
+from orchestra.features.compose.loading.commands import split_command
+from orchestra.features.compose.project import ComposeError
+from orchestra.features.compose.rendering import render_json, render_yaml
+from orchestra.features.compose.units import parse_duration, parse_size
 from orchestra.objects.times import format_duration
 from tests.unit.compose.loading.projects import EVERY_KEY, PROJECTS, REFUSED, Example, service, single
 

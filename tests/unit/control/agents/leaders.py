@@ -5,16 +5,16 @@ import contextlib
 from contextlib import asynccontextmanager
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound, Unavailable
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.informers import Informers
 from orchestra.objects.kinds import ENDPOINT_SLICE, NODE, SERVICE
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from orchestra_agent.masters.session.shared_updates import SharedUpdateDecoder
 from orchestra_agent.network.addressing.topology import Topology
 from tests.memory_store import MemoryStore

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.agents.address_handover import hand_over
+from orchestra.features.compose.control.address_handover import hand_over
+from orchestra.features.compose.networks.pods import NETWORK_LABEL_PREFIX
 from orchestra.objects.kinds import NODE, POD
-from orchestra.objects.network.compose.pods import NETWORK_LABEL_PREFIX
 from orchestra.objects.pods.isolation import DOCKER_OPTIONS
 from orchestra.objects.pods.network import network_identity
 from orchestra.objects.pods.start_order import PROJECT_LABEL

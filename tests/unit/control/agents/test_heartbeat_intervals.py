@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.aio.rpc.contract import RequestOrigin
-from orchestra.aio.rpc.http2.sockets import equivalent_to_pings
+from orchestra.aio.rpc.native.sockets import equivalent_to_pings
 from orchestra.base.errors import Unavailable
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.agents.health.crash_detection import (

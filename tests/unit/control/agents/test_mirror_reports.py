@@ -6,9 +6,9 @@ import contextlib
 import pytest
 
 from orchestra.api.grpc.agent_service import AgentsService
-from orchestra.api.grpc.backups import BackupsService
 from orchestra.api.requests.forwarding import Forwarding
 from orchestra.base.errors import Unavailable
+from orchestra.features.backups.api.service import BackupsService
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb.backups_v1_pb2 import HasVolumeRequest
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports

@@ -8,17 +8,17 @@ from typing import Any
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.settings import ControllerSettings
 from orchestra.control.controllers.manager import ControllerGroup
+from orchestra.informers import Informers
 from orchestra.master.tree.controllers import declare_controllers
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, Kind
 from orchestra.objects.times import time_from_ns
 from orchestra.pb import apps, core, meta
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.waiting import until
 

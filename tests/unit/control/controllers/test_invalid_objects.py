@@ -5,8 +5,9 @@ from typing import Any
 
 import pytest
 
-from orchestra.api.grpc.mounted_storage.pods import Storage, is_mount_pod, mounted
+from orchestra.apiserver import WriteOptions
 from orchestra.base.errors import Forbidden, Invalid
+from orchestra.features.backups.api.mounted_storage.pods import Storage, is_mount_pod, mounted
 from orchestra.migrations.store.runner import migrate, migrate_object
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
@@ -19,7 +20,6 @@ from orchestra.objects.own_names import RESTORER
 from orchestra.objects.pods.admission.exemptions import EXEMPT_SETTINGS
 from orchestra.store.mvcc.model import Txn
 from orchestra.store.mvcc.store_format import STORE_FORMAT, put_format
-from orchestra.store.objects import WriteOptions
 from tests.unit.control.controllers.cluster import World
 from tests.unit.migrations.old_stores import choose_ranges
 from tests.unit.objects.test_verdicts import CLAIM, MISTAKES, written

@@ -8,18 +8,18 @@ from collections.abc import AsyncIterator
 from urllib.parse import unquote
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.control.controllers.framework.settings import ControllerSettings
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.master.tree.election import LeaderRunner
 from orchestra.objects.kinds import EVENT, INGRESS, INGRESS_CLASS
 from orchestra.objects.network.ranges import ClusterRanges, parse_pod_cidrs, parse_service_cidrs
-from orchestra.objects.network.route_revisions import unguard_rules
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.master.test_control_plane import Election
 from tests.waiting import until

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.control.edge.proxies import REPORT_SECONDS
+from orchestra.features.ingress.control.proxies import REPORT_SECONDS
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.pb import routes_v1_pb2 as routes

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.control.edge.route_table import (
+from orchestra.features.ingress.control.route_table import (
     RULES_PER_HOSTNAME_MAX,
     HostKey,
     HostPart,
@@ -13,7 +13,7 @@ from orchestra.control.edge.route_table import (
     Tier,
     rank_rule,
 )
-from orchestra.objects.network.route_revisions import unguard_rules
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.pb import routes_v1_pb2 as routes
 
 HOST = HostKey("nodes/80", "a.org")

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.base.errors import BadRequest
-from orchestra.control.edge.tls_secrets import check_tls_secret
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
 from tests.unit.control.edge.tls import pair, secret
 
 LEAF, KEY = pair("Web.example.org", "*.apps.example.org")

@@ -3,11 +3,11 @@
 import pytest
 
 from orchestra.base.errors import BadRequest, PreconditionFailed
-from orchestra.control.faults.guards import check
-from orchestra.control.faults.model import Cluster, Master
-from orchestra.control.faults.plans import plan_fault
+from orchestra.features.chaos.control.guards import check
+from orchestra.features.chaos.control.model import Cluster, Master
+from orchestra.features.chaos.control.plans import plan_fault
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.objects.volumes.failover_readiness import REPLICA_STATE
 from orchestra.pb import core, storage
 from orchestra.pb.faults_v1_holders_pb2 import Daemon
@@ -188,15 +188,15 @@ def test_cutting_off_the_only_master_endangers_the_other_nodes():
 @pytest.mark.parametrize(
     ("state", "active", "target", "is_refused"),
     [
-        (mirrors.IN_SYNC, [], "n2", False),
-        (mirrors.LINKING, [], "n2", True),
-        (mirrors.LINKING, [], "n3", False),
-        (mirrors.IN_SYNC, [fault("FREEZE", node="n3")], "n2", True),
-        (mirrors.IN_SYNC, [fault("FREEZE", node="n2")], "n3", True),
+        (drbd.IN_SYNC, [], "n2", False),
+        (drbd.LINKING, [], "n2", True),
+        (drbd.LINKING, [], "n3", False),
+        (drbd.IN_SYNC, [fault("FREEZE", node="n3")], "n2", True),
+        (drbd.IN_SYNC, [fault("FREEZE", node="n2")], "n3", True),
     ],
 )
 def test_mirrored_claims(state, active, target, is_refused):
     volume = volume_on("n2")
-    mirrors.write_mirror(volume, mirrors.Mirror(state=state, peer="n3", is_formatted=True))
+    drbd.write_mirror(volume, drbd.Mirror(state=state, peer="n3", is_formatted=True))
     message = refusal(with_volume(volume), fault("POWER_OFF", node=target), active)
     assert ("--allow-data-loss" in message) == is_refused

@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestra.api.grpc.faults.holders import Holders, hash_of
 from orchestra.base.errors import Forbidden, PreconditionFailed
-from orchestra.control.faults import records
+from orchestra.features.chaos.api.holders import Holders, hash_of
+from orchestra.features.chaos.control import records
 from orchestra.pb import faults_v1_holders_pb2 as pb
 from orchestra.pb.faults_v1_pb2 import Fault, FaultSpec
 from tests.manual_clock import ManualClock

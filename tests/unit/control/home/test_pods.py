@@ -4,15 +4,15 @@ import asyncio
 
 import pytest
 
-from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes, rank_rule
 from orchestra.control.home import records
 from orchestra.control.home.applications import Standing
 from orchestra.control.home.nodes import away_nodes
-from orchestra.control.insight.polls import PolledState
-from orchestra.control.insight.sources import InsightSources, MastersInfo
 from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
+from orchestra.features.diagnosis.control.polls import PolledState
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.ingress.control.route_table import HostKey, HostPart, SourceRoutes, rank_rule
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, SERVICE, STATEFUL_SET
 from orchestra.objects.names import AWAITS_HOME_LABEL, HOME_LABEL, is_restricted_node_label

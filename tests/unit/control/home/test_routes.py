@@ -4,12 +4,12 @@ import asyncio
 
 import pytest
 
-from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.browser_sign_in import tickets
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
+from orchestra.features.ingress.model.https import DEFAULT_CERTIFICATE_SECRET
+from orchestra.features.sign_in.model import tickets
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.names import HOME_LABEL
-from orchestra.objects.network.https import DEFAULT_CERTIFICATE_SECRET
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.pb import core
 from tests.unit.control.edge.ingress.signing_in import KEYS, dashboard, protected

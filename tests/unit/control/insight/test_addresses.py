@@ -2,10 +2,10 @@
 
 import pytest
 
-from orchestra.control.insight.addresses import addresses_for, no_urls
-from orchestra.control.insight.exposure.ports import host_port_openings
-from orchestra.control.insight.exposure.reach import Nodes
-from orchestra.control.insight.refs import ObjectName
+from orchestra.features.diagnosis.control.addresses import addresses_for, no_urls
+from orchestra.features.diagnosis.control.exposure.ports import host_port_openings
+from orchestra.features.diagnosis.control.exposure.reach import Nodes
+from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.network.published_ports import HOST_IP, HOST_PORTS_CLASS
 from orchestra.objects.pods.network import HOST_NETWORK_LABEL
 from orchestra.pb import core

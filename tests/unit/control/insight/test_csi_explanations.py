@@ -2,9 +2,9 @@
 
 import asyncio
 
-from orchestra.control.insight.permissions import CallerPermissions
-from orchestra.control.insight.why.chain import CauseChain
-from orchestra.control.insight.why.csi_volumes import attachment_step, change_step
+from orchestra.features.diagnosis.control.explanations.chain import CauseChain
+from orchestra.features.diagnosis.control.explanations.csi_volumes import attachment_step, change_step
+from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME_CLAIM, POD, VOLUME_ATTACHMENT
 from orchestra.objects.volumes import csi
 from orchestra.pb import core, meta, storage

@@ -7,12 +7,12 @@ import pytest
 
 from orchestra.base.errors import Forbidden
 from orchestra.cli.printing.exposure import footnotes, openings_table
-from orchestra.control.edge.route_table import HostPart, rank_rule
-from orchestra.control.insight.exposure.hosts import sign_in_of
-from orchestra.control.insight.exposure.listing import list_exposure
-from orchestra.control.insight.exposure.reach import NAMES_MAX, Nodes, Reach
-from orchestra.control.insight.polls import PolledState
-from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.exposure.hosts import sign_in_of
+from orchestra.features.diagnosis.control.exposure.listing import list_exposure
+from orchestra.features.diagnosis.control.exposure.reach import NAMES_MAX, Nodes, Reach
+from orchestra.features.diagnosis.control.polls import PolledState
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
+from orchestra.features.ingress.control.route_table import HostPart, rank_rule
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.exposure.policy import DEFAULT_SCOPE, INHERITED_SITES, INHERITED_UNTIL, Policy
 from orchestra.objects.exposure.verdicts import EXPOSURE, Default, Exposure

@@ -6,15 +6,15 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.base.errors import InternalError
-from orchestra.control.insight.history.storage import ClusterHistory
-from orchestra.control.insight.notifications.survey import take_survey
-from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
-from orchestra.control.insight.overview import overview
-from orchestra.control.insight.permissions import CallerPermissions
-from orchestra.control.insight.publisher import OverviewPublisher
-from orchestra.control.insight.service import InsightLeader
-from orchestra.control.insight.sources import InsightSources, MastersInfo
-from orchestra.control.insight.why.route_chain import RouteChain
+from orchestra.features.diagnosis.control.explanations.route_chain import RouteChain
+from orchestra.features.diagnosis.control.history.storage import ClusterHistory
+from orchestra.features.diagnosis.control.notifications.survey import take_survey
+from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
+from orchestra.features.diagnosis.control.overview import overview
+from orchestra.features.diagnosis.control.permissions import CallerPermissions
+from orchestra.features.diagnosis.control.publisher import OverviewPublisher
+from orchestra.features.diagnosis.control.service import InsightLeader
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.objects.kinds import POD
 from orchestra.pb import insight_v1_pb2 as pb
 from tests.unit.control.edge.ingress.signing_in import dashboard, protected

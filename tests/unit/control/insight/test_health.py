@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.insight import health
-from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.why.containers import container_steps
+from orchestra.features.diagnosis.control import health
+from orchestra.features.diagnosis.control.explanations.containers import container_steps
+from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.codec import from_json
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.pb import apps, batch, core

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.control.insight.formatting import did_you_mean
-from orchestra.control.insight.why.mistakes import Symptoms, find_mistake
+from orchestra.features.diagnosis.control.explanations.mistakes import Symptoms, find_mistake
+from orchestra.features.diagnosis.control.formatting import did_you_mean
 from orchestra.pb import core
 
 

@@ -8,9 +8,9 @@ import pytest
 
 from orchestra.base.errors import ApiError, BadRequest, Unavailable
 from orchestra.control.controllers.framework.selector_index import PodSelectorIndex
-from orchestra.control.insight.overview import overview
-from orchestra.control.insight.publisher import OverviewPublisher
-from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.overview import overview
+from orchestra.features.diagnosis.control.publisher import OverviewPublisher
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD, REPLICA_SET, SERVICE
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults

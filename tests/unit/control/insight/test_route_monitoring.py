@@ -6,11 +6,11 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.base.errors import BadRequest, NotFound
-from orchestra.control.insight.route_monitoring import access_log, route_traffic
+from orchestra.features.diagnosis.control.route_monitoring import access_log, route_traffic
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER, Caller, Denied
-from orchestra_agent.network.ingress.monitoring.monitor import RouteMonitor
+from orchestra_agent.features.ingress.monitoring.monitor import RouteMonitor
 from tests.manual_clock import ManualClock
 from tests.unit.agents.network.ingress.test_route_monitor import message
 from tests.unit.control.agents.leaders import running

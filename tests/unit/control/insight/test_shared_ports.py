@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.control.insight.why.containers import may_lack_port, shared_ports_advice
 from orchestra.control.scheduling.model.pod_shape import shape_of
+from orchestra.features.diagnosis.control.explanations.containers import may_lack_port, shared_ports_advice
 from orchestra.objects.pods.network import HOST_NAMESPACE, HOST_NETWORK_LABEL, NO_RANGE, nodes_sharing_ports
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

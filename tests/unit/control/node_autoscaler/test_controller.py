@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.node_autoscaler.controller import NodeAutoscaler
-from orchestra.control.node_autoscaler.provider import Provider
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
-from orchestra.control.node_autoscaler.state import stage_of
+from orchestra.features.node_autoscaler.controller import NodeAutoscaler
+from orchestra.features.node_autoscaler.provider import Provider
+from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
+from orchestra.features.node_autoscaler.state import stage_of
 from orchestra.objects.kinds import DEPLOYMENT, NODE, POD_DISRUPTION_BUDGET
 from tests.unit.control.controllers.cluster import deployment
 from tests.unit.control.rig import ScheduledWorld, scheduled_world

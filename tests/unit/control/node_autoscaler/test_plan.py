@@ -7,16 +7,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from orchestra.control.home.applications import Standing
-from orchestra.control.node_autoscaler.model import ScalingInput, ScalingPlan
-from orchestra.control.node_autoscaler.plan import fill_plan
-from orchestra.control.node_autoscaler.scale_down import (
+from orchestra.features.node_autoscaler.model import ScalingInput, ScalingPlan
+from orchestra.features.node_autoscaler.plan import fill_plan
+from orchestra.features.node_autoscaler.scale_down import (
     CANDIDATES_MAX,
     SAFE_TO_EVICT,
     SAFE_VOLUMES,
     SCALE_DOWN_DISABLED,
 )
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
-from orchestra.control.node_autoscaler.state import DRAINING, REMOVED, REMOVING, ShapeRecord, set_stage
+from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL, NodeShape
+from orchestra.features.node_autoscaler.state import DRAINING, REMOVED, REMOVING, ShapeRecord, set_stage
 from orchestra.objects import volumes
 from orchestra.pb import apps, core, meta, policy, storage
 from tests.unit.objects.workloads import node, workload

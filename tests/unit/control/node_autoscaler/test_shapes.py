@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.control.node_autoscaler.shapes import parse_shapes
+from orchestra.features.node_autoscaler.shapes import parse_shapes
 
 GOOD = "name: pi, resources: {cpu: 4, memory: 1Gi}, max: 2"
 

@@ -11,7 +11,7 @@ from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, STORAGE_CLASS
 from orchestra.objects.strategies.storage_class import STRATEGY
 from orchestra.objects.validation.violations import FieldErrors
-from orchestra.objects.volumes.mirror_support import why_unsupported
+from orchestra.objects.volumes.drbd_support import why_unsupported
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from tests.conformance.claims import claim, storage_class, user

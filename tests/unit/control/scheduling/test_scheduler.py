@@ -9,16 +9,16 @@ import pytest
 
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import Clock, SystemClock
 from orchestra.control.scheduling import binding
 from orchestra.control.scheduling.model import pod_shape
 from orchestra.control.scheduling.scheduler import Scheduler
+from orchestra.informers import Informers
 from orchestra.objects.kinds import EVENT, NAMESPACE, NETWORK_POLICY, NODE, POD
 from orchestra.pb import core, meta
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.scrapes import Scrape

@@ -8,21 +8,21 @@ import json
 from collections.abc import Iterable
 from dataclasses import replace
 
-from orchestra.objects.ingress.parsing import messages_for_author
-from orchestra.objects.ingress.reader import NGINX_PREFIX
-from orchestra.objects.ingress.snippets import reading  # noqa: F401
-from orchestra.objects.ingress.traefik.names import PREFIX as TRAEFIK_PREFIX
+from orchestra.features.ingress.model.annotations.parsing import messages_for_author
+from orchestra.features.ingress.model.annotations.reader import NGINX_PREFIX
+from orchestra.features.ingress.model.annotations.snippets import reading  # noqa: F401
+from orchestra.features.ingress.model.annotations.traefik.names import PREFIX as TRAEFIK_PREFIX
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import custom, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener
-from orchestra_agent.network.ingress.haproxy.files import render_files
-from orchestra_agent.network.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener
+from orchestra_agent.features.ingress.haproxy.files import render_files
+from orchestra_agent.features.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
 
 # The product imports these lazily, and the fuzzer would then not instrument them.
-from orchestra_agent.network.ingress.haproxy.scripts import host_scripts, rule_scripts  # noqa: F401
-from orchestra_agent.network.ingress.haproxy.state import advance_state, fresh_state
-from orchestra_agent.network.ingress.route_entries import RouteEntries
+from orchestra_agent.features.ingress.haproxy.scripts import host_scripts, rule_scripts  # noqa: F401
+from orchestra_agent.features.ingress.haproxy.state import advance_state, fresh_state
+from orchestra_agent.features.ingress.route_entries import RouteEntries
 from tests.unit.control.edge.ingress.translating import translate_all
 from tests.unit.control.edge.leader import ingress, service
 from tests.unit.fuzz.ingress_proxy import messages, syntax

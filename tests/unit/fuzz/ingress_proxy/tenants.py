@@ -1,9 +1,15 @@
 """Generates the objects of one namespace: Ingresses with any annotations, and everything that these name."""
 
-from orchestra.objects.ingress.declarations import Support
-from orchestra.objects.ingress.parsing import GROUPS
-from orchestra.objects.ingress.reader import NGINX_PREFIX
-from orchestra.objects.ingress.traefik import middlewares, names, router, services, version_1
+from orchestra.features.ingress.model.annotations.declarations import Support
+from orchestra.features.ingress.model.annotations.parsing import GROUPS
+from orchestra.features.ingress.model.annotations.reader import NGINX_PREFIX
+from orchestra.features.ingress.model.annotations.traefik import (
+    middlewares,
+    names,
+    router,
+    services,
+    version_1,
+)
 from orchestra.pb import core, networking
 from tests.unit.control.edge.authorities import Identity, authority, secret_of
 from tests.unit.control.edge.ingress.traefik_objects import resource

@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.system.haproxy import why_unusable
+from orchestra.features.ingress.model.haproxy_program import why_unusable
 from orchestra.hosts.debian.packages import version_order, with_libraries
 from orchestra.hosts.debian.signatures import DEBIAN_KEYS, signed_text
 from tests.unit.hosts.debian.signing import clear_signed, key

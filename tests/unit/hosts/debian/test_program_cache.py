@@ -1,7 +1,7 @@
 """A computer that is offline finds the HAProxy that an earlier release of Orchestra has cached."""
 
+from orchestra.features.ingress.hosts.debian import HAPROXY
 from orchestra.hosts.debian.archive import DebianArchive
-from orchestra.hosts.debian.haproxy import HAPROXY
 from orchestra.hosts.debian.programs import _cache_path
 from orchestra.images.workspace import BuildWorkspace
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.hosts.doctor.backups import restic_findings
+from orchestra.features.backups.hosts.checks import restic_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 
 

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from orchestra.base.errors import OrchestraError
 from orchestra.control.agents.nodes.registration import update_report
+from orchestra.features.diagnosis.model import cluster
 from orchestra.hosts.doctor.between_hosts import (
     ExaminedHost,
     ProbePath,
@@ -21,7 +22,6 @@ from orchestra.hosts.doctor.host import host_findings
 from orchestra.hosts.doctor.purpose import VXLAN_PORT, MachinePurpose
 from orchestra.hosts.fleet.preflight import installation_findings
 from orchestra.hosts.services.layout import AGENT, MASTER
-from orchestra.objects.findings import cluster
 from orchestra.pb import agent_v1_pb2, core
 
 BOTH, NODE = MachinePurpose(), MachinePurpose(frozenset([AGENT]))

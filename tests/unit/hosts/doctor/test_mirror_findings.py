@@ -2,10 +2,10 @@
 
 import pytest
 
-from orchestra.hosts.doctor.mirrors import mirror_findings
+from orchestra.features.diagnosis.model.volumes import mirror_setup_findings
+from orchestra.features.drbd.hosts import mirror_findings
 from orchestra.hosts.doctor.purpose import MachinePurpose
 from orchestra.hosts.services.layout import MASTER
-from orchestra.objects.findings.volumes import mirror_setup_findings
 from tests.mirrored_volumes import supporting_node
 from tests.unit.hosts.doctor.test_findings import NODE, read
 

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.system.namespace_rules import NamespaceRules, explain_denial
+from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.hosts.local.node_limitations import limitation_warnings
-from orchestra.objects.findings.cluster import node_findings
 from orchestra.objects.pods.isolation import NO_IMAGES_LABEL, USER_LABEL
 from orchestra.pb import core
 from orchestra_agent.node.facts import isolation_condition

@@ -1,6 +1,6 @@
 """A Compose project finds its data in the cluster that follows an uninstallation."""
 
-from orchestra.hosts.fleet.kept.projects import DataObject, data_objects_for, follow_renamed_node
+from orchestra.features.compose.hosts import DataObject, data_objects_for, follow_renamed_node
 from orchestra.objects import volumes
 from orchestra.pb import storage
 from tests.unit.compose.conversion.converting import node, run, service

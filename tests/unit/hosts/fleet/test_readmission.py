@@ -2,12 +2,12 @@
 
 import io
 
+from orchestra.features.mesh.hosts.joining import MeshJoin
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.operation import FleetOperation
 from orchestra.hosts.fleet.plans import Installation
 from orchestra.hosts.fleet.progress import FleetProgress
-from orchestra.hosts.fleet.sites.joining import MeshJoin
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, ScriptResult
 
 

@@ -7,22 +7,22 @@ import pytest
 
 from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.master_question import is_on_own_lan
+from orchestra.features.mesh.hosts import topology
+from orchestra.features.mesh.hosts.checks import implementation_findings, mesh_firewall_findings
+from orchestra.features.mesh.hosts.new_masters import is_beside_a_master, masters_at_other_sites
+from orchestra.features.mesh.hosts.status import pair_that_needs, path_problems
+from orchestra.features.mesh.hosts.topology import SurveyedHost
+from orchestra.features.mesh.model import invitations
 from orchestra.hosts.doctor.between_hosts import ExaminedHost, between_hosts_findings, paths_to_probe
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.doctor.firewalls import find_dropping_chains
 from orchestra.hosts.doctor.purpose import WIREGUARD_PORT, MachinePurpose
-from orchestra.hosts.doctor.wireguard import implementation_findings, mesh_firewall_findings
 from orchestra.hosts.fleet import plans
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.plans import Installation, Place
 from orchestra.hosts.fleet.recognizing import with_installed_settings
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.fleet.sites import topology
-from orchestra.hosts.fleet.sites.new_masters import is_beside_a_master, masters_at_other_sites
-from orchestra.hosts.fleet.sites.status import pair_that_needs, path_problems
-from orchestra.hosts.fleet.sites.topology import SurveyedHost
 from orchestra.objects.network.sites import is_public
-from orchestra.objects.network.wireguard import invitations
 from orchestra.pb import mesh_v1_pb2 as mesh
 
 BOTH = frozenset(("master", "agent"))

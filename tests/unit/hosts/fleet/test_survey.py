@@ -4,11 +4,11 @@ import socket
 from ipaddress import IPv4Network
 from types import SimpleNamespace
 
+from orchestra.features.mesh.hosts.status import path_problems, read_status
+from orchestra.features.mesh.hosts.survey import survey_hosts
 from orchestra.hosts.doctor.facts import MachineFacts
 from orchestra.hosts.fleet.inventory.hosts import InventoryHost
 from orchestra.hosts.fleet.remote import RemoteHost
-from orchestra.hosts.fleet.sites.status import path_problems, read_status
-from orchestra.hosts.fleet.sites.survey import survey_hosts
 from orchestra.hosts.fleet.ssh.shell import CommandFailed, ScriptResult
 
 

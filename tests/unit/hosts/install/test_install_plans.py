@@ -14,7 +14,7 @@ from orchestra.hosts.install.machine import refuse_foreign_data
 from orchestra.hosts.install.plan import InstallRequest, desired_host, parse_changes, unfinished_join
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import COPIES
-from orchestra.objects.volumes.mirrors import DEGRADED, Mirror, read_mirror
+from orchestra.objects.volumes.drbd import DEGRADED, Mirror, read_mirror
 from orchestra.pb import storage
 from tests.mirrored_volumes import RESYNCING, mirrored_volume
 

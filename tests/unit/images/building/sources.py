@@ -3,7 +3,7 @@
 import json
 import zipfile
 
-from orchestra.images.building.nodes import TargetCluster, TargetNode
+from orchestra.features.registry.building.nodes import TargetCluster, TargetNode
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.platforms import platform_of
 from orchestra.images.oci.targets import NodeTarget

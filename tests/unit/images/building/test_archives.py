@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.images.building.archives import NamedImage, read_archive, write_archive
-from orchestra.images.building.dockerfiles import with_compressed_layers
-from orchestra.images.building.images import image_of, index_of
+from orchestra.features.registry.building.dockerfiles import with_compressed_layers
+from orchestra.images.archives import NamedImage, read_archive, write_archive
+from orchestra.images.trees import image_of, index_of
 from tests.images import Link, layer
 from tests.unit.images.building.sources import docker_archive, folder
 

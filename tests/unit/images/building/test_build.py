@@ -6,15 +6,15 @@ import random
 
 import pytest
 
-from orchestra.images.building.build import Recipe, build
-from orchestra.images.building.folders import entries_of
-from orchestra.images.building.images import BuildError
-from orchestra.images.building.layers import layer_of
-from orchestra.images.building.requirements import inputs_of
+from orchestra.features.registry.building.build import Recipe, build
+from orchestra.features.registry.building.folders import entries_of
+from orchestra.features.registry.building.layers import layer_of
+from orchestra.features.registry.building.requirements import inputs_of
 from orchestra.images.oci import labels
 from orchestra.images.oci.errors import FormatError
 from orchestra.images.oci.manifests import parse_manifest
 from orchestra.images.oci.platforms import platform_of
+from orchestra.images.trees import BuildError
 from tests.unit.images.building.sources import elf, folder
 
 

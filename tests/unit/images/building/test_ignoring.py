@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.images.building.dockerignore import DockerIgnore
-from orchestra.images.building.folders import entries_of
-from orchestra.images.building.images import BuildError
-from orchestra.images.building.programs import command_of, script_problem
+from orchestra.features.registry.building.dockerignore import DockerIgnore
+from orchestra.features.registry.building.folders import entries_of
+from orchestra.features.registry.building.programs import command_of, script_problem
+from orchestra.images.trees import BuildError
 from tests.unit.images.building.sources import folder
 
 

@@ -4,7 +4,7 @@ import runpy
 
 import pytest
 
-from orchestra.images.building.packages import _replace_launchers
+from orchestra.features.registry.building.packages import _replace_launchers
 from tests.unit.images.building.sources import folder
 
 

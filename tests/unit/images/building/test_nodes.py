@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestra.cli.images.registry_access import nodes_of
-from orchestra.images.building.build import Recipe, build, build_and_check
-from orchestra.images.building.images import BuildError, canonical_json, image_of, index_of
-from orchestra.images.building.nodes import TargetNode, platforms_for, targets_for, warnings_of
+from orchestra.features.registry.building.build import Recipe, build, build_and_check
+from orchestra.features.registry.building.nodes import TargetNode, platforms_for, targets_for, warnings_of
+from orchestra.features.registry.commands.registry_access import nodes_of
 from orchestra.images.oci import labels
+from orchestra.images.trees import BuildError, canonical_json, image_of, index_of
 from orchestra.pb import core
 from tests.unit.images.building.sources import cluster, elf, folder, target
 

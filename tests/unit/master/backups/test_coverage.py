@@ -6,12 +6,13 @@ from collections import defaultdict
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.master.backups.coverage import choosing
+from orchestra.features.backups.control.coverage import choosing
+from orchestra.features.backups.model import backup_choices
+from orchestra.features.backups.model.inventory import data_sources
 from orchestra.objects.kinds import PERSISTENT_VOLUME as PV
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM as PVC
 from orchestra.objects.kinds import POD, kind_of
-from orchestra.objects.volumes import backup_choices, backups
-from orchestra.objects.volumes.inventory import data_sources
+from orchestra.objects.volumes import backups
 from orchestra.pb import apps, core, storage
 from orchestra.pb.ledger_v1_pb2 import ChooseRequest
 from tests.conformance.claims import claim, user, volume

@@ -3,12 +3,12 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.master.backups.destinations import LocalFolder
-from orchestra.master.backups.encryption import encrypt_in_place
-from orchestra.master.backups.job import BackupJob, Traffic
-from orchestra.master.backups.parts.custody import Custody
-from orchestra.master.backups.parts.store_layout import IDS_ITEM, PartList
-from orchestra.master.backups.plan import Backup
+from orchestra.features.backups.control.destinations import LocalFolder
+from orchestra.features.backups.control.encryption import encrypt_in_place
+from orchestra.features.backups.control.job import BackupJob, Traffic
+from orchestra.features.backups.control.parts.custody import Custody
+from orchestra.features.backups.control.parts.store_layout import IDS_ITEM, PartList
+from orchestra.features.backups.control.plan import Backup
 from orchestra.pb.ledger_v1_pb2 import Ledger
 
 BACKUP = Backup(1_700_000_000, "a" * 12)

@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.errors import Unavailable, UsageError
-from orchestra.master.backups.enabling import record
-from orchestra.master.backups.enabling.switch import doubts, obstacles
+from orchestra.features.backups.control.enabling import record
+from orchestra.features.backups.control.enabling.switch import doubts, obstacles
 from orchestra.pb import trust_v1_pb2 as trust
 from orchestra.pb.ledger_v1_pb2 import BackupSetting, MasterCheck, StoredSetting
 from orchestra.security.access.keyring.master_keys import MasterKeys

@@ -3,16 +3,16 @@
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.master.backups.ledger import entries, inheritance
-from orchestra.master.backups.ledger.problems import afresh_problems, restore_command
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.recovery.predecessors import inherited_in
-from orchestra.master.backups.restic.layout import VolumeInBackup
-from orchestra.master.backups.restoring.history import histories
-from orchestra.master.backups.survey import adopt
+from orchestra.features.backups.control.ledger import entries, inheritance
+from orchestra.features.backups.control.ledger.problems import afresh_problems, restore_command
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.recovery.predecessors import inherited_in
+from orchestra.features.backups.control.restic.layout import VolumeInBackup
+from orchestra.features.backups.control.restoring.history import histories
+from orchestra.features.backups.control.survey import adopt
+from orchestra.features.backups.model.inventory import data_sources
 from orchestra.objects import volumes
 from orchestra.objects.volumes.backups import DataSource, SavedVolume
-from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb import storage
 from orchestra.pb.backups_v1_pb2 import HasVolumeResponse
 from orchestra.pb.copies_v1_pb2 import HostFolder

@@ -6,14 +6,14 @@ from pathlib import Path, PurePath
 import pytest
 
 from orchestra.base.system.mount_tables import mount_point_of, parse_mounts
-from orchestra.master.backups.ledger import entries, listing, mounts, retention, turns
-from orchestra.master.backups.ledger.problems import find_problems, shrinkage
-from orchestra.master.backups.parts.custody import due_for_check
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.restic.layout import SnapshotReference, VolumeInBackup
-from orchestra.master.backups.restic.scrubbing import next_share
-from orchestra.master.backups.settings import KEEP, KEEP_PERIODS, BackupSettings, Periods
-from orchestra.master.backups.survey import adopt, enter_backup, forget_future
+from orchestra.features.backups.control.ledger import entries, listing, mounts, retention, turns
+from orchestra.features.backups.control.ledger.problems import find_problems, shrinkage
+from orchestra.features.backups.control.parts.custody import due_for_check
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.restic.layout import SnapshotReference, VolumeInBackup
+from orchestra.features.backups.control.restic.scrubbing import next_share
+from orchestra.features.backups.control.settings import KEEP, KEEP_PERIODS, BackupSettings, Periods
+from orchestra.features.backups.control.survey import adopt, enter_backup, forget_future
 from orchestra.objects.schedules import parse_schedule
 from orchestra.objects.volumes.backups import DataSource, SavedVolume
 from orchestra.pb import core

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from orchestra.master.backups.errors import DestinationUnavailable, NoAnswer
-from orchestra.master.backups.s3.line import Line
+from orchestra.features.backups.control.errors import DestinationUnavailable, NoAnswer
+from orchestra.features.backups.control.s3.line import Line
 
 
 def now():

@@ -1,6 +1,6 @@
 """Which objects of a namespace are restored, and in which order."""
 
-from orchestra.master.backups.namespace_plan import Target, plan_namespace
+from orchestra.features.backups.control.namespace_plan import Target, plan_namespace
 from orchestra.objects.kinds import BY_NAME
 from tests.conformance.place import message
 

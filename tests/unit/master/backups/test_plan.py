@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.master.backups.plan import (
+from orchestra.features.backups.control.plan import (
     SKEW_SECONDS,
     Backup,
     backups_among,

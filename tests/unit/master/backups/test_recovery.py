@@ -3,17 +3,17 @@
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.cli.verbs.stored_backups import parse_moment
-from orchestra.master.backups.ledger import entries
-from orchestra.master.backups.plan import Backup
-from orchestra.master.backups.recovery import names, parts, series
-from orchestra.master.backups.recovery.names import Mount, Subject
-from orchestra.master.backups.recovery.paths import relative_paths
-from orchestra.master.backups.restoring.history import SourceName, histories
+from orchestra.features.backups.commands.stored_backups import parse_moment
+from orchestra.features.backups.control.ledger import entries
+from orchestra.features.backups.control.plan import Backup
+from orchestra.features.backups.control.recovery import names, parts, series
+from orchestra.features.backups.control.recovery.names import Mount, Subject
+from orchestra.features.backups.control.recovery.paths import relative_paths
+from orchestra.features.backups.control.restoring.history import SourceName, histories
+from orchestra.features.backups.model.backup_choices import EXCLUDED, folder_key, set_choices
+from orchestra.features.backups.model.inventory import INVENTORY_KINDS
 from orchestra.objects.kinds import kind_of
-from orchestra.objects.volumes.backup_choices import EXCLUDED, folder_key, set_choices
 from orchestra.objects.volumes.backups import BACKUP
-from orchestra.objects.volumes.inventory import INVENTORY_KINDS
 from orchestra.objects.workloads.replica_claims import REPLICA_CLAIMS
 from orchestra.pb import apps, core, networking, storage
 from orchestra.pb.ledger_v1_pb2 import Copy, Ledger

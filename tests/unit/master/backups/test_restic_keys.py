@@ -5,9 +5,9 @@ import json
 import pytest
 
 from orchestra.base.errors import OrchestraError
-from orchestra.base.restic.config import is_irreducible
-from orchestra.base.restic.keys import Key, Password, file_name, temporary_key
-from orchestra.base.restic.packs import Packs
+from orchestra.features.backups.restic.config import is_irreducible
+from orchestra.features.backups.restic.keys import Key, Password, file_name, temporary_key
+from orchestra.features.backups.restic.packs import Packs
 from orchestra.pb.restic_v1_pb2 import RestResponse
 
 

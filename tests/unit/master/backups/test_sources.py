@@ -5,14 +5,21 @@ from collections import defaultdict
 import pytest
 
 from orchestra.base.errors import BadRequest, OrchestraError
-from orchestra.control.controllers.storage.plans.copies.restore_placement import NodeData
-from orchestra.master.backups.folder_plan import move, other_paths, plan_folder, plan_move, pod_of, relocate
+from orchestra.features.backups.control.folder_plan import (
+    move,
+    other_paths,
+    plan_folder,
+    plan_move,
+    pod_of,
+    relocate,
+)
+from orchestra.features.backups.model.dumps import command_of, dumping_pods
+from orchestra.features.backups.model.inventory import data_sources
+from orchestra.features.volume_copies.control.plans.restore_placement import NodeData
 from orchestra.objects import volumes
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes import backups
-from orchestra.objects.volumes.dumps import command_of, dumping_pods
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
-from orchestra.objects.volumes.inventory import data_sources
 from orchestra.pb import apps, batch, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
 from tests.unit.compose.conversion.converting import NODES, node, run, service

@@ -5,13 +5,14 @@ from ipaddress import ip_address, ip_network
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.daemons import master_flags
 from orchestra.cli.daemons.network_flags import FLAGS, master_arguments, requested_ranges
 from orchestra.cli.flags import parse
+from orchestra.master.api_endpoints import MasterEndpoints
 from orchestra.master.embedded_backend import EmbeddedBackend
-from orchestra.master.leader.api_endpoints import MasterEndpoints
 from orchestra.master.networking.cluster_ranges import MasterNetwork
 from orchestra.master.networking.machine_networks import KernelRoute
 from orchestra.master.networking.range_choice import choose, default_versions, with_api_family
@@ -19,7 +20,6 @@ from orchestra.objects.network.node_ranges import TakenRanges
 from orchestra.objects.network.ranges import ClusterRanges, comma_separated, ranges_of
 from orchestra.pb import trust_v1_pb2
 from orchestra.security.access.keyring.master_keys import MasterKeys
-from orchestra.store.objects import ObjectStore
 from tests.unit.store.replication.group import Group
 
 

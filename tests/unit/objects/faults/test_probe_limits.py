@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.faults import probes
-from orchestra.objects.faults.traffic import OUTAGE_SECONDS_MIN
+from orchestra.features.chaos.model import probes
+from orchestra.objects.probe_traffic import OUTAGE_SECONDS_MIN
 from orchestra.pb import core
 from orchestra.pb.faults_v1_pb2 import ProbeTarget, StartProbeRequest
 

@@ -1,6 +1,6 @@
 """What a probe makes of its requests."""
 
-from orchestra.objects.faults.traffic import Outage, Traffic, TrafficCounter
+from orchestra.objects.probe_traffic import Outage, Traffic, TrafficCounter
 
 
 def counter_with(*successes: float) -> TrafficCounter:

@@ -7,14 +7,14 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.control.insight import health
-from orchestra.control.insight.notifications import causes
-from orchestra.control.insight.refs import ObjectName
-from orchestra.control.insight.why.containers import container_steps
-from orchestra.objects.findings.cluster import node_findings
-from orchestra.objects.findings.masters import link_findings, master_findings
-from orchestra.objects.findings.mesh import doctor_findings
-from orchestra.objects.findings.mesh_status import mesh_data
+from orchestra.features.diagnosis.control import health
+from orchestra.features.diagnosis.control.explanations.containers import container_steps
+from orchestra.features.diagnosis.control.notifications import causes
+from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.features.diagnosis.model.masters import link_findings, master_findings
+from orchestra.features.mesh.model.findings import doctor_findings
+from orchestra.features.mesh.model.status import mesh_data
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core

@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.findings.masters import detour_findings, link_findings, master_findings
+from orchestra.features.diagnosis.model.masters import detour_findings, link_findings, master_findings
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.store.replication.health import (
     DISK_FULL,

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.objects.findings.cluster import node_findings
+from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults, faults_in
 from orchestra.pb import core
 

@@ -6,7 +6,11 @@ from collections import Counter
 import pytest
 import yaml
 
-from orchestra.objects.ingress.parsing import GROUPS, parse_ingress_settings, parse_proxy_options
+from orchestra.features.ingress.model.annotations.parsing import (
+    GROUPS,
+    parse_ingress_settings,
+    parse_proxy_options,
+)
 from scripts.installer.programs import ROOT
 from tests.unit.control.edge.ingress.translating import Objects, global_settings
 from tests.unit.control.edge.leader import ingress

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.objects.ingress.access_logs import ACCESS_LOG_ANNOTATION
-from orchestra.objects.ingress.parsing import parse_proxy_options
+from orchestra.features.ingress.model.annotations.access_logs import ACCESS_LOG_ANNOTATION
+from orchestra.features.ingress.model.annotations.parsing import parse_proxy_options
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.gateways.planning import HTTP, Plans
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all

@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestra.objects.ingress.parsing import parse_ingress_settings
-from orchestra.objects.ingress.snippets.syntax import Directive, parse_snippet
+from orchestra.features.ingress.model.annotations.parsing import parse_ingress_settings
+from orchestra.features.ingress.model.annotations.snippets.syntax import Directive, parse_snippet
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.hosts import plan_host
+from orchestra_agent.features.ingress.haproxy.hosts import plan_host
 from tests.unit.control.edge.ingress.translating import Objects, global_settings
 from tests.unit.control.edge.leader import ingress, service
 

@@ -5,7 +5,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from orchestra.objects.network.wireguard.vpn import source_cidrs
+from orchestra.objects.network.vpn import source_cidrs
 from orchestra.objects.traffic.peers import VPN_ENDPOINT, pod_endpoint
 from orchestra.objects.traffic.verdicts import PolicyConnection, PolicyEvaluator
 from orchestra.objects.traffic.vpn_access import with_vpn_rules

@@ -7,7 +7,11 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store, VerificationError
 
 from orchestra.base.errors import BadRequest
-from orchestra.objects.network.https import PRIVATE_DOMAINS, STATUS_ANNOTATION, read_certificate_statuses
+from orchestra.features.ingress.model.https import (
+    PRIVATE_DOMAINS,
+    STATUS_ANNOTATION,
+    read_certificate_statuses,
+)
 from orchestra.security.pki import local_ca
 from orchestra.security.pki.keys import new_key
 

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver.watches import coalescing
+from orchestra.informers import Informer
 from orchestra.objects.kinds import POD
-from orchestra.store.informer import Informer
-from orchestra.store.objects.watches import coalescing
 from tests.unit.store.informer.test_informer import running
 from tests.unit.store.samples import pod
 

@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import DeadlineExceeded
+from orchestra.informers import BY_CONTROLLER, BY_NODE, BY_OWNER, Informer, Informers
 from orchestra.objects.kinds import NODE, POD, SERVICE, name_of
 from orchestra.pb import meta
-from orchestra.store.informer import BY_CONTROLLER, BY_NODE, BY_OWNER, Informer, Informers
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import namespace, node, pod, sample

@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import with_revision
 from orchestra.base.errors import InternalError
 from orchestra.objects import kinds
 from orchestra.objects.kinds import Kind
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import with_revision
 from tests.contract.apis.steps import EVERY_KIND, place
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import sample

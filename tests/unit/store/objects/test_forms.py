@@ -2,9 +2,9 @@
 
 import json
 
+from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.objects.codec.zero_values import clear_zeros
 from orchestra.objects.kinds import DEPLOYMENT, POD
-from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.objects.test_codec_forms import with_zeros
 from tests.unit.store import samples
 

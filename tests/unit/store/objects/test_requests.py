@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.base.errors import (
     AlreadyExists,
     BadRequest,
@@ -20,7 +21,6 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, JOB, LEASE, NAMESPACE, POD, SERVICE
 from orchestra.objects.pods.isolation import DEVICES_ANNOTATION
 from orchestra.pb import core, meta
-from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.unit.store.samples import pod, sample
 
 REST = WriteOptions("me", kubernetes_wording=True, subresource_writes_metadata=True)

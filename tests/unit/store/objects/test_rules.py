@@ -5,6 +5,8 @@ import random
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.guarded_store import api_error
 from orchestra.base.errors import (
     ApiError,
     BadRequest,
@@ -23,8 +25,6 @@ from orchestra.pb import core, meta
 from orchestra.store.kv.contract import Compacted, FutureRevision, LeaseNotFound, StoreUnavailable
 from orchestra.store.mvcc.errors import DuplicateKey, RequestTooLarge
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put, Range, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.guarded_store import api_error
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import deployment, namespace, pod, sample, service

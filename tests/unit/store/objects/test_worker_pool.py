@@ -4,7 +4,7 @@ import asyncio
 import gc
 import weakref
 
-from orchestra.store.objects import authors, worker_pool
+from orchestra.apiserver import authors, worker_pool
 
 
 async def test_ended_workers_are_freed_without_the_cycle_collector() -> None:

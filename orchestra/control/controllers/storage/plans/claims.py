@@ -27,7 +27,7 @@ from orchestra.objects.copying import copy_of
 from orchestra.objects.findings import deleted_claims
 from orchestra.objects.times import time_from_ns
 from orchestra.objects.volumes import csi, matching, snapshots
-from orchestra.objects.volumes.mirror_support import why_no_pair, why_unsupported
+from orchestra.objects.volumes.drbd_support import why_no_pair, why_unsupported
 from orchestra.pb import core, meta, storage
 
 Claim: TypeAlias = storage.PersistentVolumeClaim
@@ -290,7 +290,7 @@ def new_volume(claim: Claim, storage_class: storage.StorageClass, node: str) -> 
     spec.claimRef.CopyFrom(_reference(claim))
     volumes.set_node(volume, node)
     if volumes.is_mirrored_class(storage_class):
-        from orchestra.objects.volumes.mirrors import Mirror, write_mirror
+        from orchestra.objects.volumes.drbd import Mirror, write_mirror
 
         write_mirror(volume, Mirror())
     return volume

@@ -7,8 +7,8 @@ import pytest
 
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.pb import agent_v1_pb2 as wire
+from orchestra_agent.features.mesh.site_lease import SiteLeaseRenewer
 from orchestra_agent.masters.session.registration import Registration
-from orchestra_agent.masters.session.site_lease import SiteLeaseRenewer
 
 TERMS = wire.SiteLease(duration_ms=900_000)
 

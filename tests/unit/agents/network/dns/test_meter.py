@@ -4,7 +4,7 @@ import dns.message
 import dns.rcode
 
 from orchestra.aio.prometheus import Metrics
-from orchestra_agent.network.component_metrics.dns_meter import DnsMeter
+from orchestra_agent.features.component_metrics.dns_meter import DnsMeter
 from tests.scrapes import Scrape
 
 

@@ -8,8 +8,8 @@ from dns.rdata import GenericRdata
 from dns.rdataclass import IN
 from dns.rdatatype import RdataType
 
+from orchestra_agent.features.vpn.route_names import leads_to_proxy
 from orchestra_agent.network.dns.messages import SERVFAIL, DnsAnswer, Record, absolute, parse_name
-from orchestra_agent.network.dns.route_names import leads_to_proxy
 from orchestra_agent.network.exposure.clients import Clients
 from orchestra_agent.network.proxy_link import RouteName
 

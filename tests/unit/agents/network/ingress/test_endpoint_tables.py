@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener, host_key
-from orchestra_agent.network.ingress.haproxy.endpoint_tables import divide_hash_values
-from orchestra_agent.network.ingress.haproxy.plan import ProxyPlanner
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener, host_key
+from orchestra_agent.features.ingress.haproxy.endpoint_tables import divide_hash_values
+from orchestra_agent.features.ingress.haproxy.plan import ProxyPlanner
 
 
 def owners(count, first=0):

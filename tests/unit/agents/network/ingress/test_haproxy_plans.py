@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, FrontListener, host_key
-from orchestra_agent.network.ingress.haproxy.files import render_files
-from orchestra_agent.network.ingress.haproxy.hosts import WEIGHT_RANGE
-from orchestra_agent.network.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
-from orchestra_agent.network.ingress.haproxy.state import ProxyState, advance_state, fresh_state
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, FrontListener, host_key
+from orchestra_agent.features.ingress.haproxy.files import render_files
+from orchestra_agent.features.ingress.haproxy.hosts import WEIGHT_RANGE
+from orchestra_agent.features.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
+from orchestra_agent.features.ingress.haproxy.state import ProxyState, advance_state, fresh_state
 from tests.integration.haproxy.rig import EXACT, PATTERN, PLAIN, backend, host, rule
 
 

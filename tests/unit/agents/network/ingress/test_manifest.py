@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.base.system.haproxy import HAProxyProgram
+from orchestra.features.ingress.model.haproxy_program import HAProxyProgram
 from orchestra.objects.generic.defaults import set_defaults
 from orchestra.objects.generic.validation import validate_create
 from orchestra.objects.pods.critical import is_critical
 from orchestra.objects.pods.static_pods import PROXY, RELAY, is_ingress_proxy, is_static, mirror_of
-from orchestra_agent.network.ingress.manifest import ProxyEnvironment, manifest
+from orchestra_agent.features.ingress.manifest import ProxyEnvironment, manifest
 from orchestra_agent.pod_model.spec.admission import unsupported_pod_failure
 
 ROOT = ProxyEnvironment("n1", HAProxyProgram(("/usr/sbin/haproxy",), (2, 6)), (), True, True, True)

@@ -8,9 +8,9 @@ import pytest
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.acknowledgements import ProxyProgress
-from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
-from orchestra_agent.network.ingress.route_entries import RouteEntries
+from orchestra_agent.features.ingress.acknowledgements import ProxyProgress
+from orchestra_agent.features.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
+from orchestra_agent.features.ingress.route_entries import RouteEntries
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.agents.network.samples import LAYOUT
 

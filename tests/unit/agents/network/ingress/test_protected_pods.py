@@ -5,16 +5,16 @@ import pytest
 from orchestra.control.agents.delivery.shared_chunks import _reduce_and_encode
 from orchestra.pb import core, discovery
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
-from orchestra_agent.network.ingress.haproxy.desired import (
+from orchestra_agent.features.ingress.endpoints import EndpointCache, NodeRoutingFacts, endpoints
+from orchestra_agent.features.ingress.haproxy.desired import (
     DesiredConfig,
     ProtectedPort,
     host_key,
     protected_ports,
     service_ports,
 )
-from orchestra_agent.network.ingress.protected_destinations import withhold_protected_destinations
-from orchestra_agent.network.ingress.protected_pods import withhold_protected_pods
+from orchestra_agent.features.ingress.protected_destinations import withhold_protected_destinations
+from orchestra_agent.features.ingress.protected_pods import withhold_protected_pods
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all
 from tests.unit.control.edge.leader import ingress

@@ -7,9 +7,9 @@ import pytest
 from orchestra.aio.prometheus import Metrics
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.request_log.labels import Label
-from orchestra_agent.network.ingress.monitoring.monitor import EXPOSED_LABELS_MAX, RouteMonitor
-from orchestra_agent.network.ingress.monitoring.recent_lines import (
+from orchestra_agent.features.ingress.haproxy.request_log.labels import Label
+from orchestra_agent.features.ingress.monitoring.monitor import EXPOSED_LABELS_MAX, RouteMonitor
+from orchestra_agent.features.ingress.monitoring.recent_lines import (
     ROUTE_BYTES_MAX,
     TOTAL_BYTES_MAX,
     RecentLines,

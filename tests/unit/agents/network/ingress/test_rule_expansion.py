@@ -1,7 +1,7 @@
 """The plain rules that stand for a rule with a canary."""
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.rule_expansion import expand_rule
+from orchestra_agent.features.ingress.haproxy.rule_expansion import expand_rule
 
 
 def test_a_canary_with_a_negative_weight_gets_no_requests():

@@ -7,17 +7,17 @@ import pytest
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.endpoints import scale_to_zero_backends
-from orchestra_agent.network.ingress.haproxy.backends import HELD
-from orchestra_agent.network.ingress.haproxy.desired import (
+from orchestra_agent.features.ingress.endpoints import scale_to_zero_backends
+from orchestra_agent.features.ingress.haproxy.backends import HELD
+from orchestra_agent.features.ingress.haproxy.desired import (
     DesiredConfig,
     FrontListener,
     RequestCounters,
     host_key,
 )
-from orchestra_agent.network.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
-from orchestra_agent.network.ingress.haproxy.state import advance_state, fresh_state
-from orchestra_agent.network.ingress.last_use import LastUseTracker
+from orchestra_agent.features.ingress.haproxy.plan import ProxyPlan, ProxyPlanner
+from orchestra_agent.features.ingress.haproxy.state import advance_state, fresh_state
+from orchestra_agent.features.ingress.last_use import LastUseTracker
 from tests.integration.haproxy.rig import PLAIN, backend, host, rule
 from tests.unit.agents.network.ingress.test_orders import WEB, catalog_of
 

@@ -1,7 +1,7 @@
 """The destinations of the requests that the ingress proxy makes on its own."""
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.hosts import plan_host
+from orchestra_agent.features.ingress.haproxy.hosts import plan_host
 
 
 def test_a_destination_with_fastcgi_is_refused():

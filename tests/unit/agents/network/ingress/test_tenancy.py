@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.certificates import choose_certificates
-from orchestra_agent.network.ingress.haproxy.desired import host_key
-from orchestra_agent.network.ingress.haproxy.tenancy import isolate_hosts
+from orchestra_agent.features.ingress.haproxy.certificates import choose_certificates
+from orchestra_agent.features.ingress.haproxy.desired import host_key
+from orchestra_agent.features.ingress.haproxy.tenancy import isolate_hosts
 from tests.unit.control.edge.tls import pair
 
 DEFAULT = "kube-system/default"

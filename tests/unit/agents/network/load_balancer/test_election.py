@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra_agent.network.load_balancer.advertisements import decode_advertisement, encode_advertisement
-from orchestra_agent.network.load_balancer.blocks import addresses_in, blocks_of, contains
-from orchestra_agent.network.load_balancer.election import (
+from orchestra_agent.features.load_balancers.advertisements import decode_advertisement, encode_advertisement
+from orchestra_agent.features.load_balancers.blocks import addresses_in, blocks_of, contains
+from orchestra_agent.features.load_balancers.election import (
     CLAIMS_MAX,
     DEAD_MS,
     INTERVAL_MS,

@@ -11,12 +11,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address, ip_address, ip_interface
 
-from orchestra.linux.wireguard import DeviceState, Endpoint, PeerState
 from orchestra.objects.network.sites import MESH_PORT
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.features.mesh.members import plan_mesh
+from orchestra_agent.features.mesh.paths import PathFinder
+from orchestra_agent.features.mesh.wireguard.config import DeviceState, Endpoint, PeerState
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.mesh.members import plan_mesh
-from orchestra_agent.network.mesh.paths import PathFinder
 
 PUBLIC, CONE, SYMMETRIC = "public", "cone", "symmetric"
 # Linux's NAT, which gives each machine its own source port again if no other uses it for that destination.

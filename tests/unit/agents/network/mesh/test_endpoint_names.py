@@ -6,8 +6,8 @@ import pytest
 
 from orchestra.objects.network.sites import parse_endpoint
 from orchestra.pb import mesh_v1_pb2 as pb
-from orchestra_agent.network.mesh import files
-from orchestra_agent.network.mesh.endpoint_names import EndpointNames, best_addresses, with_addresses
+from orchestra_agent.features.mesh import files
+from orchestra_agent.features.mesh.endpoint_names import EndpointNames, best_addresses, with_addresses
 
 NAME = "home.example.org"
 MESH = pb.Mesh(

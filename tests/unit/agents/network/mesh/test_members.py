@@ -6,16 +6,16 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.linux.wireguard import DeviceState, PeerState
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import mesh_v1_pb2 as pb
+from orchestra_agent.features.mesh import files, keys
+from orchestra_agent.features.mesh.context import MeshContext
+from orchestra_agent.features.mesh.members import MeshPlan, plan_mesh
+from orchestra_agent.features.mesh.membership import MeshMembership
+from orchestra_agent.features.mesh.paths import PathFinder
+from orchestra_agent.features.mesh.wireguard.config import DeviceState, PeerState
 from orchestra_agent.network.addressing.layout import KernelNames
 from orchestra_agent.network.addressing.topology import Topology
-from orchestra_agent.network.mesh import files, keys
-from orchestra_agent.network.mesh.context import MeshContext
-from orchestra_agent.network.mesh.members import MeshPlan, plan_mesh
-from orchestra_agent.network.mesh.membership import MeshMembership
-from orchestra_agent.network.mesh.paths import PathFinder
 from orchestra_agent.node.address import NodeAddress
 from orchestra_agent.node.data_dir import MESH_INVITATION_FILE
 from orchestra_agent.settings import AgentSettings

@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from orchestra.pb import mesh_v1_pb2 as pb
-from orchestra_agent.network.mesh.path_report import describe_paths
+from orchestra_agent.features.mesh.path_report import describe_paths
 from tests.unit.agents.network.mesh.internet import CONE, PUBLIC, SYMMETRIC, Internet
 from tests.variants import exhaustive_except
 

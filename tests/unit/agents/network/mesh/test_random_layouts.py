@@ -8,7 +8,7 @@ from itertools import permutations
 import pytest
 
 from orchestra.pb import mesh_v1_pb2 as pb
-from orchestra_agent.network.mesh.path_report import describe_paths
+from orchestra_agent.features.mesh.path_report import describe_paths
 from scripts.site_network.layout import Lan, Site, machines_of
 from scripts.site_network.random_layouts import random_layout
 from tests.seeds import seeds

@@ -2,10 +2,10 @@
 
 import pytest
 
-from orchestra_agent.faults.packets import HOLDER_MARK
-from orchestra_agent.network.mesh import other_vpns
-from orchestra_agent.network.mesh.routes import TRANSIT_MARK, first_priority
-from orchestra_agent.network.vpn.table import CHECKED_MARK
+from orchestra_agent.features.chaos.packets import HOLDER_MARK
+from orchestra_agent.features.mesh import other_vpns
+from orchestra_agent.features.mesh.routes import TRANSIT_MARK, first_priority
+from orchestra_agent.features.vpn.table import CHECKED_MARK
 
 
 @pytest.mark.parametrize(

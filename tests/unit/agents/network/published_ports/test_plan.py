@@ -5,7 +5,7 @@ from ipaddress import ip_address
 
 import pytest
 
-from orchestra_agent.network.published_ports.plan import (
+from orchestra_agent.features.published_ports.plan import (
     SOCKETS_MAX,
     NodeAddresses,
     Occupant,

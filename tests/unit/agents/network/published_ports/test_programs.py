@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra_agent.network.published_ports.plan import Port
-from orchestra_agent.network.published_ports.programs import BOOT_PERIOD_S, Programs
+from orchestra_agent.features.published_ports.plan import Port
+from orchestra_agent.features.published_ports.programs import BOOT_PERIOD_S, Programs
 from orchestra_agent.network.services.endpoints import ProxyPort
 
 SSH = Port(22, "TCP")

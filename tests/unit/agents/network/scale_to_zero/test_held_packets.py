@@ -3,8 +3,8 @@
 from ipaddress import ip_address
 
 from orchestra.objects.workloads.scale_to_zero import HOLD_SECONDS
-from orchestra_agent.network.scale_to_zero import held_packets
-from orchestra_agent.network.scale_to_zero.held_packets import HeldPackets, Packet
+from orchestra_agent.features.scale_to_zero import held_packets
+from orchestra_agent.features.scale_to_zero.held_packets import HeldPackets, Packet
 from orchestra_agent.network.services.frontends import NatFrontend
 
 WEB = ("default", "web")

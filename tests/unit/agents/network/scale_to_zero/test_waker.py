@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from orchestra.objects.workloads.scale_to_zero import WAKES
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, discovery
+from orchestra_agent.features.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.masters.session.outbox import AgentOutbox
-from orchestra_agent.network.scale_to_zero.waker import ServiceWaker
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from orchestra_agent.network.services.endpoints import SERVICE_NAME_LABEL
 

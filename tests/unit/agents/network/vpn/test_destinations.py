@@ -4,12 +4,12 @@ from ipaddress import ip_network
 
 import pytest
 
-from orchestra.control.agents.feeds.vpn_config import GRANTS_MAX, build_config
+from orchestra.features.vpn.control.gateway_config import GRANTS_MAX, build_config
+from orchestra.features.vpn.control.service_grants import ServiceGrant, granted_names
 from orchestra.pb import core, discovery, rbac
 from orchestra.pb import vpn_v1_pb2 as pb
-from orchestra.security.auth.service_grants import ServiceGrant, granted_names
+from orchestra_agent.features.vpn.destinations import DESTINATIONS_MAX, ports_of, resolve
 from orchestra_agent.network.addressing.layout import FamilyRanges
-from orchestra_agent.network.vpn.destinations import DESTINATIONS_MAX, ports_of, resolve
 
 FAMILIES = [
     FamilyRanges(ip_network("10.244.1.0/24"), ip_network("10.244.0.0/16"), (ip_network("10.96.0.0/16"),))

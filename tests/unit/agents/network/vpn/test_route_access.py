@@ -3,9 +3,9 @@
 import pytest
 
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.desired import host_key
-from orchestra_agent.network.vpn.destinations import parse_resource_name
-from orchestra_agent.network.vpn.route_access import USES_MAX, Grant, HostNames, RouteIndex, resolve_routes
+from orchestra_agent.features.ingress.haproxy.desired import host_key
+from orchestra_agent.features.vpn.destinations import parse_resource_name
+from orchestra_agent.features.vpn.route_access import USES_MAX, Grant, HostNames, RouteIndex, resolve_routes
 
 GATEWAY = "infra/shared/80"
 

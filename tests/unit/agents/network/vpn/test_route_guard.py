@@ -9,10 +9,10 @@ from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from orchestra.pb import vpn_v1_pb2 as pb
-from orchestra_agent.network.ingress.route_entries import RouteEntries
+from orchestra_agent.features.ingress.route_entries import RouteEntries
+from orchestra_agent.features.vpn.route_guard import RouteGuard, RoutePolicy
 from orchestra_agent.network.proxy_link import ProxyLink, RouteName, ServedByProxy
 from orchestra_agent.network.services.catalog import ServiceCatalog
-from orchestra_agent.network.vpn.route_guard import RouteGuard, RoutePolicy
 from tests.unit.agents.network.vpn.test_route_access import GATEWAY, host, rule
 
 CLIENT = "10.94.0.2"

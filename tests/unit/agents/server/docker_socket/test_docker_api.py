@@ -9,10 +9,10 @@ from orchestra.base.errors import BadRequest, NotFound
 from orchestra.objects.query_parameters import Query
 from orchestra.pb.api_v1_logs_pb2 import LogChunk
 from orchestra.pb.docker_socket_v1_pb2 import Container
-from orchestra_agent.server.docker_socket import documents
-from orchestra_agent.server.docker_socket.log_frames import STDERR, STDOUT, LogFramer
-from orchestra_agent.server.docker_socket.parameters import CONTAINER_FILTERS, Filters
-from orchestra_agent.server.docker_socket.view import ContainerView
+from orchestra_agent.features.compose.docker_socket import documents
+from orchestra_agent.features.compose.docker_socket.log_frames import STDERR, STDOUT, LogFramer
+from orchestra_agent.features.compose.docker_socket.parameters import CONTAINER_FILTERS, Filters
+from orchestra_agent.features.compose.docker_socket.view import ContainerView
 
 IMAGE = {"exposed_ports": ["80/tcp"], "labels": {"vendor": "x", "tier": "image"}}
 CREATED = {"state": "created", "started": 0}

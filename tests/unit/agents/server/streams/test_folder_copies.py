@@ -6,10 +6,10 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.pb.copies_v1_pb2 import HostFolder
-from orchestra_agent.server.streams.folder_copies import _Folder
+from orchestra_agent.features.backups.folder_copies import _Folder
+from orchestra_agent.features.backups.unfinished_restores import recorded
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.copier.folder_names import work_folder_of
-from orchestra_agent.volumes.persistent_volumes.unfinished_restores import recorded
+from orchestra_agent.volumes.persistent_volumes.folder_names import work_folder_of
 
 
 @pytest.mark.parametrize("interrupted", ["photos", "database"])

@@ -4,10 +4,10 @@ import pytest
 
 from orchestra.base.errors import OrchestraError
 from orchestra.objects import volumes
-from orchestra.objects.volumes.mirrors import MIRRORED_DATA_FOLDER, Mirror, write_mirror
+from orchestra.objects.volumes.drbd import MIRRORED_DATA_FOLDER, Mirror, write_mirror
 from orchestra.objects.volumes.versions import advance
 from orchestra.pb.copies_v1_pb2 import CopyCommand
-from orchestra_agent.server.streams.volume_copies import check_disk, why_unsafe
+from orchestra_agent.features.volume_copies.streams import check_disk, why_unsafe
 from orchestra_agent.volumes.persistent_volumes.catalog import OUTDATED_MESSAGE, VolumeCatalog
 from tests.unit.control.controllers.storage.plans.copies.test_planner import World
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from orchestra_agent.volumes.mirrors.copy_files import CopyFiles
-from orchestra_agent.volumes.mirrors.differences import (
+from orchestra_agent.features.drbd.copy_files import CopyFiles
+from orchestra_agent.features.drbd.differences import (
     BLOCK_BYTES,
     BLOCKS_MAX,
     keep_blocks,

@@ -6,8 +6,8 @@ import struct
 import pytest
 
 from orchestra.linux.netlink import decode_attributes, encode_attribute
+from orchestra_agent.features.drbd.netlink import connect_request, refusal_in
 from orchestra_agent.volumes.failures import VolumeFailure
-from orchestra_agent.volumes.mirrors.drbd_netlink import connect_request, refusal_in
 
 
 def test_the_secret_and_the_addresses_are_attributes_of_the_request():

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from orchestra_agent.volumes.mirrors.drbd_status import Device, parse_devices
+from orchestra_agent.features.drbd.status import Device, parse_devices
 from tests.unit.fuzz.mirrors import PROC_DRBD
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from orchestra.objects.volumes.mirrors import ALONE, IN_SYNC
+from orchestra.objects.volumes.drbd import ALONE, IN_SYNC
+from orchestra_agent.features.drbd.pod_guard import PodGuard
+from orchestra_agent.features.drbd.services import WorkerServices
+from orchestra_agent.features.drbd.steps import NodeView
 from orchestra_agent.settings import AgentSettings
-from orchestra_agent.volumes.mirrors.pod_guard import PodGuard
-from orchestra_agent.volumes.mirrors.services import WorkerServices
-from orchestra_agent.volumes.mirrors.steps import NodeView
 from orchestra_agent.volumes.persistent_volumes.catalog import VolumeCatalog
 from tests.unit.agents.volumes.mirrors.test_steps import BLOCKED, SYNCED, view
 

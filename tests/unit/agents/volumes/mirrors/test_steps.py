@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
+from orchestra.objects.volumes.drbd import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport as Report
-from orchestra_agent.volumes.mirrors.drbd_status import Device
-from orchestra_agent.volumes.mirrors.steps import (
+from orchestra_agent.features.drbd.status import Device
+from orchestra_agent.features.drbd.steps import (
     Action,
     CopyLabel,
     NodeView,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, storage
 from orchestra_agent.pod_model.spec.configs import NotKnownYet
@@ -118,7 +118,7 @@ _PEER_IS_AWAY = "node b, which has the second copy, is not connected"
 def _start_with_mirror(why_degraded: str, *, is_mounted: bool, **record) -> None:
     made = mirrored_volume(why_degraded)
     made.metadata.annotations[volumes.PROVIDED] = "1Gi"
-    mirrors.write_mirror(made, mirrors.Mirror(**{"peer": "b", "is_formatted": True} | record))
+    drbd.write_mirror(made, drbd.Mirror(**{"peer": "b", "is_formatted": True} | record))
     catalog = VolumeCatalog()
     catalog.volumes["pvc-1"] = made
     catalog.claims["default", "data"] = storage.PersistentVolumeClaim(
@@ -152,4 +152,4 @@ def test_a_pod_waits_for_an_unmounted_mirror_and_is_told_of_lasting_problems(why
 
 def test_no_pod_starts_during_a_handover() -> None:
     with pytest.raises(NotKnownYet):
-        _start_with_mirror("", is_mounted=True, state=mirrors.HANDOVER)
+        _start_with_mirror("", is_mounted=True, state=drbd.HANDOVER)

@@ -12,12 +12,12 @@ from orchestra.aio.http2.grpc.metadata import COMPRESSED
 from orchestra.aio.http2.hpack import encode
 from orchestra.aio.http2.limits import Http2Limits
 from orchestra.aio.rpc.contract import CallError, Method
-from orchestra.aio.rpc.http2.base_connection import BaseConnection
-from orchestra.aio.rpc.http2.channel import Http2Channel
-from orchestra.aio.rpc.http2.client_connection import ClientConnection
-from orchestra.aio.rpc.http2.server_connection import ServerConnection
-from orchestra.aio.rpc.http2.server_state import ServerState
 from orchestra.aio.rpc.limits import CLIENT_KEEPALIVE
+from orchestra.aio.rpc.native.channel import Http2Channel
+from orchestra.aio.rpc.native.http2.base_connection import BaseConnection
+from orchestra.aio.rpc.native.http2.client_connection import ClientConnection
+from orchestra.aio.rpc.native.http2.server_connection import ServerConnection
+from orchestra.aio.rpc.native.server_state import ServerState
 from tests.unit.aio.http2.fuzz.choices import Choices, any_frame
 from tests.virtual_loop import run
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.bundled import bundled_crd, bundled_definitions
 from orchestra.objects.codec import to_manifest
 from orchestra.objects.network.gateways import GROUP
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.bundled import bundled_crd, bundled_definitions
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.asking import Rest

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
+from orchestra.apiserver.extension_client import ExtensionResponse, FailureCause, RemoteError
 from orchestra.objects.custom.conversion_review import ConversionError, ConversionReview
-from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 from tests.unit.api.rest.custom.widgets import (
     APPLY,
     MERGE,

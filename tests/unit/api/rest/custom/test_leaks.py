@@ -8,12 +8,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from orchestra.apiserver.admission.configurations import ConfigurationSnapshot
+from orchestra.apiserver.admission.webhooks.hooks import Hook
 from orchestra.objects import kinds
 from orchestra.objects.custom import CustomDefinition, CustomVersion
 from orchestra.objects.schemas.nodes import SchemaNode
 from orchestra.pb import apiextensions
-from orchestra.store.objects.admission.configurations import ConfigurationSnapshot
-from orchestra.store.objects.admission.webhooks.hooks import Hook
 from scripts.cost_fuzzer.extensions import EXTENSIONS, GROUP
 from scripts.cost_fuzzer.items import MESSAGES
 from scripts.cost_fuzzer.sending import Sent

@@ -6,16 +6,16 @@ from collections.abc import AsyncIterator
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
+from orchestra.informers import Informers
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core
 from orchestra.pb import metrics_v1_pb2 as metrics
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 
 

@@ -6,16 +6,16 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.feeds.policies import SWEEP_SECONDS
 from orchestra.control.agents.hub import AgentHub
 from orchestra.control.controllers.framework.liveness import Liveness
+from orchestra.informers import Informers
 from orchestra.objects.kinds import ENDPOINTS, NAMESPACE, NETWORK_POLICY, POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, discovery, meta
-from orchestra.store.events import EventRecorder
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.objects.traffic.making import Receiver, labels_of, pod, policy
 

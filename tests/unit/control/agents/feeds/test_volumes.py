@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes.mirrors import LINK_SECRET, LINKING, Mirror, write_mirror
+from orchestra.objects.volumes.drbd import LINK_SECRET, LINKING, Mirror, write_mirror
 from orchestra.pb import agent_v1_pb2 as wire
 from tests.mirrored_volumes import mirrored_volume
 from tests.unit.control.agents.leaders import quiet, running

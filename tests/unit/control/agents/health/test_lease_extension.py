@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.units import NS_PER_MS
 from orchestra.control.agents.health.lease_extension import KEY, LeaseExtension
 from orchestra.control.agents.heartbeat_intervals import LEASE_EXTENSION_MS_MAX
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.store.mvcc.model import Compare, CompareResult, CompareTarget, Put
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 

@@ -8,7 +8,7 @@ from ipaddress import ip_network
 
 from orchestra.aio.rpc.arrival import Arrival
 from orchestra.base.errors import Unavailable
-from orchestra.control.agents.mesh import administration
+from orchestra.features.mesh.control import administration
 from orchestra.objects.kinds import NODE
 from orchestra.objects.network.ranges import ClusterRanges
 from orchestra.objects.network.sites import SITE_LABEL

@@ -1,7 +1,7 @@
 """The problems that `orchestra mesh status`, doctor and the dashboard report."""
 
-from orchestra.objects.findings.mesh import doctor_findings
-from orchestra.objects.findings.mesh_status import mesh_data
+from orchestra.features.mesh.model.findings import doctor_findings
+from orchestra.features.mesh.model.status import mesh_data
 from orchestra.pb.mesh_v1_pb2 import NodeState, Path
 from tests.unit.control.agents.mesh.machines import HOME, VM, cluster_of_sites, settle
 

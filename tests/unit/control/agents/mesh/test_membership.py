@@ -6,8 +6,8 @@ from ipaddress import ip_address, ip_network
 import pytest
 
 from orchestra.base.errors import AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, PreconditionFailed
-from orchestra.control.agents.mesh import administration
-from orchestra.control.agents.mesh.members import REGISTER_AGAIN_SECONDS
+from orchestra.features.mesh.control import administration
+from orchestra.features.mesh.control.members import REGISTER_AGAIN_SECONDS
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import MESH_CIDR

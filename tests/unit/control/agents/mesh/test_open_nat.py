@@ -3,8 +3,8 @@
 import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.control.agents.mesh.open_nat import address_to_try
-from orchestra.control.agents.mesh.placement import observe, updated, write_location
+from orchestra.features.mesh.control.open_nat import address_to_try
+from orchestra.features.mesh.control.placement import observe, updated, write_location
 from orchestra.objects.exposure.nodes import PublicAddress, public_address_of
 from orchestra.pb import core
 from tests.unit.control.agents.mesh.machines import HOME, VM, uplink

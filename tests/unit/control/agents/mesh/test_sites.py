@@ -6,7 +6,7 @@ from itertools import permutations
 import pytest
 
 from orchestra.aio.rpc.arrival import Arrival
-from orchestra.control.agents.mesh.assigner import PUBLIC_ADDRESS_SECONDS
+from orchestra.features.mesh.control.assigner import PUBLIC_ADDRESS_SECONDS
 from orchestra.objects.exposure.nodes import public_address_of
 from orchestra.objects.kinds import NODE, SERVICE_CIDR
 from orchestra.objects.network.ranges import ENCRYPTION

@@ -1,10 +1,10 @@
 """Which extended resources a Node keeps when its agent registers again."""
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.nodes.registration import write_node
 from orchestra.objects.kinds import NODE
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 
 

@@ -3,13 +3,13 @@
 import asyncio
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.reports.pods import PodReportWriter
+from orchestra.informers import Informers
 from orchestra.objects.kinds import POD
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import core, meta
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import pod
 from tests.waiting import until

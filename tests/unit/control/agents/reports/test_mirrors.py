@@ -6,15 +6,15 @@ import contextlib
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.control.agents.nodes.registration import update_node_status, update_report
 from orchestra.control.agents.reports.pods import PodReportWriter
-from orchestra.objects.findings.cluster import node_findings
+from orchestra.features.diagnosis.model.cluster import node_findings
+from orchestra.informers import Informers
 from orchestra.objects.kinds import NODE, POD
 from orchestra.objects.pods.static_pods import HASH, mirror_of, mirrored_hash
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import node, pod
 from tests.waiting import until

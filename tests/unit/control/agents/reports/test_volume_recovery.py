@@ -14,8 +14,8 @@ from orchestra.objects import volumes
 from orchestra.objects.copying import copy_of
 from orchestra.objects.volumes import snapshots
 from orchestra.objects.volumes.copies import read_copies
+from orchestra.objects.volumes.drbd import Mirror, write_mirror
 from orchestra.objects.volumes.matching import UNCONFIRMED
-from orchestra.objects.volumes.mirrors import Mirror, write_mirror
 from orchestra.objects.volumes.versions import VERSION, version_of
 from orchestra.pb import agent_v1_pb2 as wire
 from tests.unit.control.controllers.storage.plans.copies.test_planner import REPLICATED, S, World

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from orchestra.apiserver.extension_client import FailureCause, RemoteError
 from orchestra.control.controllers.aggregation.plans import (
     FAILED_DISCOVERY_CHECK,
     AvailabilityVerdict,
@@ -14,7 +15,6 @@ from orchestra.control.controllers.aggregation.plans import (
 from orchestra.objects.aggregation import BUILT_IN_PRIORITIES, available_condition, is_available
 from orchestra.objects.kinds import API_SERVICE, CONFIG_MAP, NAMESPACE
 from orchestra.pb import core, discovery, meta
-from orchestra.store.objects.extension_client import FailureCause, RemoteError
 from tests.aggregated_server import NAME, Things, add_service, api_service
 from tests.unit.control.controllers.cluster import World
 

@@ -5,13 +5,13 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from orchestra.apiserver import WriteOptions
+from orchestra.apiserver.reservations import none_created_after, unchanged_since_read
 from orchestra.base.errors import PreconditionFailed
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD, VOLUME_ATTACHMENT
 from orchestra.objects.nodes.out_of_service import OUT_OF_SERVICE_TAINT
 from orchestra.objects.volumes import csi
 from orchestra.pb import core, meta, storage
-from orchestra.store.objects import WriteOptions
-from orchestra.store.objects.reservations import none_created_after, unchanged_since_read
 from tests.unit.control import csi_objects
 from tests.unit.control.csi_objects import DRIVER
 

@@ -5,10 +5,10 @@ import json
 
 import pytest
 
+from orchestra.apiserver.extension_client import ExtensionResponse
 from orchestra.base.errors import Invalid
 from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER
 from orchestra.objects.workloads.scale_to_zero import SLEEP_AFTER, waking_replicas
-from orchestra.store.objects.extension_client import ExtensionResponse
 from tests.unit.control.controllers.autoscaling.autoscalers import (
     EXTERNAL,
     autoscaler,

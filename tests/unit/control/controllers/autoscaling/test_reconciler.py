@@ -5,10 +5,10 @@ import json
 
 import pytest
 
+from orchestra.apiserver.extension_client import ExtensionResponse, FailureCause, RemoteError
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.kinds import DEPLOYMENT, HORIZONTAL_POD_AUTOSCALER
 from orchestra.objects.workloads.scale_to_zero import ASLEEP, SLEEP_AFTER
-from orchestra.store.objects.extension_client import ExtensionResponse, FailureCause, RemoteError
 from tests.aggregated_server import ROOT, Things, add_service, api_service
 from tests.simulation.cluster.builders import service
 from tests.unit.api.rest.asking import Rest

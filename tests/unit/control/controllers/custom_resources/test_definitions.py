@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Forbidden, InternalError, Invalid, NotFound, TooManyRequests
 from orchestra.objects.codec import from_json
 from orchestra.objects.definition_status import CLEANUP_FINALIZER, ESTABLISHED, is_condition_true
@@ -18,7 +19,6 @@ from orchestra.objects.kinds import (
 from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION as CRD
 from orchestra.pb import meta
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
 from tests.conformance.place import message, pod
 from tests.conformance.policies import budget
 from tests.unit.api.rest.asking import Rest

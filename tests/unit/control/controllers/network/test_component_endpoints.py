@@ -8,12 +8,12 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.control.controllers.framework.queue_metrics import add_queue_metrics
 from orchestra.control.controllers.framework.runner import Controller
-from orchestra.control.controllers.network.component_endpoints import (
+from orchestra.control.controllers.network.plans.endpoint_slices import lists_components
+from orchestra.features.component_metrics.endpoints import (
     ComponentEndpointsReconciler,
     MasterAddresses,
 )
-from orchestra.control.controllers.network.plans.component_endpoints import Target, build_slices, node_target
-from orchestra.control.controllers.network.plans.endpoint_slices import lists_components
+from orchestra.features.component_metrics.plan import Target, build_slices, node_target
 from orchestra.objects import intstr
 from orchestra.objects.components import DNS, ETCD, KUBE_PROXY, SCHEDULER, Component, component_of
 from orchestra.objects.kinds import ENDPOINTS, NODE, SERVICE

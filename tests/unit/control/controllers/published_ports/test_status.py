@@ -3,7 +3,7 @@
 import pytest
 
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.control.controllers.published_ports.plan import ADDRESSES_MAX, NodeObserved, Outcome, plan
+from orchestra.features.published_ports.control.plan import ADDRESSES_MAX, NodeObserved, Outcome, plan
 from orchestra.objects.kinds import NAMESPACE, NODE, SERVICE
 from orchestra.objects.network.dns_aliases import DNS_ALIASES
 from orchestra.objects.network.published_ports import HOST_IP, HOST_PORTS_CLASS, ports_condition, ports_id

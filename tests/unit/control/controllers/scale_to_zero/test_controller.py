@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver.options import WriteOptions
+from orchestra.apiserver.recorder import BURST, EventRecorder
 from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE
 from orchestra.control.controllers.plans.pods import is_ready
 from orchestra.objects.aggregation import is_available
@@ -21,8 +23,6 @@ from orchestra.objects.workloads.scale_to_zero import (
 )
 from orchestra.pb import admissionregistration, apps, autoscaling, core, meta
 from orchestra.pb import agent_v1_pb2 as agent
-from orchestra.store.events import BURST, EventRecorder
-from orchestra.store.objects.options import WriteOptions
 from tests.aggregated_server import NAME, Things, api_service
 from tests.unit.control.controllers.cluster import World, deployment, replica_set, template
 

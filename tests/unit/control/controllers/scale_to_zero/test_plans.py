@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.controllers.scale_to_zero import plans
-from orchestra.control.controllers.scale_to_zero.plans import (
+from orchestra.features.scale_to_zero import plans
+from orchestra.features.scale_to_zero.plans import (
     SleepAction,
     SleepObserved,
     SleepState,

@@ -10,6 +10,7 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.controllers.start_order.dependencies import WorkloadObserved, obstacle_of
 from orchestra.control.controllers.start_order.plan import OPTIONAL_WAIT_NS, NamespaceObserved, plan
 from orchestra.control.controllers.start_order.reconciler import StartOrderReconciler
+from orchestra.informers import Informers
 from orchestra.objects.kinds import DEPLOYMENT, JOB, POD
 from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.pods.placement import unscheduled_message
@@ -24,7 +25,6 @@ from orchestra.objects.pods.start_order import (
     format_dependencies,
 )
 from orchestra.pb import apps, batch, core
-from orchestra.store.informer import Informers
 from tests.unit.control.controllers.cluster import deployment, template
 
 RUNNING = {"state": {"running": {}}}

@@ -2,10 +2,10 @@
 
 import asyncio
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission import controller_plugins
 from orchestra.objects.kinds import PERSISTENT_VOLUME_CLAIM, RESOURCE_QUOTA, VOLUME_ATTRIBUTES_CLASS
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import controller_plugins
 from tests.conformance.claims import claim as claim_manifest
 from tests.conformance.claims import volume
 from tests.conformance.place import message

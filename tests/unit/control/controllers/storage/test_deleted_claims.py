@@ -4,19 +4,19 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver.verbs.evicting import EvictionCause
 from orchestra.base.errors import TooManyRequests
 from orchestra.control.controllers.framework.writes import record_disruption
 from orchestra.control.controllers.storage.plans.missing_data import absent_claim_advice
-from orchestra.control.insight.permissions import CallerPermissions
-from orchestra.control.insight.why.chain import CauseChain
+from orchestra.features.diagnosis.control.explanations.chain import CauseChain
+from orchestra.features.diagnosis.control.permissions import CallerPermissions
+from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import volumes
 from orchestra.objects.findings.deleted_claims import UNDELETE
 from orchestra.objects.findings.missing_data import GoodBackup
 from orchestra.objects.kinds import PERSISTENT_VOLUME, PERSISTENT_VOLUME_CLAIM, POD
 from orchestra.objects.volumes.copies import CONVERT, Copies, Task, read_copies, write_copies
 from orchestra.pb import core, meta, storage
-from orchestra.store.objects.verbs.evicting import EvictionCause
-from orchestra.store.volume_caches import VolumeCaches
 from tests.unit.control.controllers.cluster import World
 from tests.unit.control.controllers.maintenance.test_drains import preview
 from tests.unit.control.controllers.storage.test_missing_data import CLAIM, claim_of_size, provided_claim

@@ -4,9 +4,11 @@ import asyncio
 from dataclasses import replace
 from functools import partial
 
+from orchestra.apiserver.recorder import EventRecorder
 from orchestra.control.agents.reports.host_folders import FolderReportWriter
 from orchestra.control.controllers.storage.plans.claims import new_volume
 from orchestra.control.controllers.storage.plans.missing_data import UNUSED_RECORDS_MAX, forgotten_records
+from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes
 from orchestra.objects.findings import missing_data
 from orchestra.objects.findings.missing_data import START_EMPTY, GoodBackup
@@ -26,8 +28,6 @@ from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING, NO_CLASS_FOLDER
 from orchestra.pb import agent_v1_pb2 as agent
 from orchestra.pb import apps, batch, core, storage
-from orchestra.store.events import EventRecorder
-from orchestra.store.folder_caches import FolderCaches, change_records
 from tests.unit.control.controllers.cluster import World
 from tests.unit.store.samples import sample
 

@@ -4,12 +4,13 @@ import pytest
 
 from orchestra.control.controllers.storage.plans.claims import ClaimObserved, new_volume, plan_claim
 from orchestra.control.controllers.storage.plans.volumes import plan_volume
-from orchestra.control.controllers.storage.snapshots.content_plans import (
+from orchestra.features.diagnosis.model.volumes import volume_findings
+from orchestra.features.volume_copies.control.snapshots.content_plans import (
     CONTENT_PROTECTION,
     ContentObserved,
     plan_content,
 )
-from orchestra.control.controllers.storage.snapshots.model import (
+from orchestra.features.volume_copies.control.snapshots.model import (
     DRIVER,
     SOURCE_PROTECTION,
     Content,
@@ -18,14 +19,13 @@ from orchestra.control.controllers.storage.snapshots.model import (
     Step,
     with_field,
 )
-from orchestra.control.controllers.storage.snapshots.snapshot_plans import (
+from orchestra.features.volume_copies.control.snapshots.snapshot_plans import (
     SNAPSHOT_PROTECTION,
     SnapshotObserved,
     plan_snapshot,
 )
 from orchestra.objects import volumes
 from orchestra.objects.codec.content import content_of, encoded_content
-from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.volumes import matching, snapshots
 from orchestra.objects.volumes.versions import FAILURE
 from orchestra.pb import core, custom, storage

@@ -9,7 +9,7 @@ from collections import defaultdict
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.folder_copies import delete_pods
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import BadRequest
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -17,19 +17,19 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.controllers.maintenance.drains import Drainer
-from orchestra.control.controllers.storage.volume_copies import VolumeCopiesReconciler
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.features.backups.api.folder_copies import delete_pods
+from orchestra.features.diagnosis.model.volumes import volume_findings
+from orchestra.features.maintenance.control.drains import Drainer
+from orchestra.features.volume_copies.control.volume_copies import VolumeCopiesReconciler
+from orchestra.informers import Informers
 from orchestra.objects import volumes
-from orchestra.objects.findings.volumes import volume_findings
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.volumes.copies import CONVERT, NO_ROOM, Copies, Task, read_copies, write_copies
+from orchestra.objects.volumes.drbd import Mirror, read_mirror, write_mirror
 from orchestra.objects.volumes.failover_readiness import NO_FAILOVER, REPLICA_STATE, awaited_copies
-from orchestra.objects.volumes.mirrors import Mirror, read_mirror, write_mirror
 from orchestra.pb import batch, core, meta
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
 from tests.memory_store import MemoryStore

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -13,14 +14,13 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.controllers.storage.command_locks import CommandLocks
-from orchestra.control.controllers.storage.snapshots.filler import VolumeFiller
+from orchestra.features.volume_copies.control.command_locks import CommandLocks
+from orchestra.features.volume_copies.control.snapshots.filler import VolumeFiller
+from orchestra.informers import Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import PERSISTENT_VOLUME
-from orchestra.objects.volumes import mirrors, snapshots
+from orchestra.objects.volumes import drbd, snapshots
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.controllers.storage.test_snapshot_plans import own_volume, snapshot_volume
@@ -112,16 +112,16 @@ async def test_a_copy_that_keeps_failing_says_why_and_resumes_when_the_node_conn
 
 async def test_a_mirrored_volume_is_filled_once_it_has_a_file_system(site):
     def set_record(mirror, volume):
-        mirrors.write_mirror(volume, mirror)
-        volume.metadata.annotations[mirrors.DEGRADED] = "no second node"
+        drbd.write_mirror(volume, mirror)
+        volume.metadata.annotations[drbd.DEGRADED] = "no second node"
 
-    await site.objects.mutate(PERSISTENT_VOLUME, "", "snapshot-uid-s", partial(set_record, mirrors.Mirror()))
+    await site.objects.mutate(PERSISTENT_VOLUME, "", "snapshot-uid-s", partial(set_record, drbd.Mirror()))
     await asyncio.sleep(1)
     await provide_source(site)
     await asyncio.sleep(300)
     assert (site.verbs, (await site.annotations())[snapshots.COPY_PROBLEM]) == ([], "no second node")
 
-    formatted = mirrors.Mirror(serial=2, is_formatted=True)
+    formatted = drbd.Mirror(serial=2, is_formatted=True)
     await site.objects.mutate(PERSISTENT_VOLUME, "", "snapshot-uid-s", partial(set_record, formatted))
     await asyncio.sleep(COPY_SECONDS + 1)
     assert site.verbs == [CopyCommand.LOOK, CopyCommand.SEND, CopyCommand.INSTALL_MIRRORED]

@@ -6,10 +6,12 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Invalid
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.manager import ControllerGroup
+from orchestra.informers import Informers
 from orchestra.master.tree.controllers import declare_controllers
 from orchestra.objects.definition_status import ESTABLISHED, is_condition_true, is_migrating
 from orchestra.objects.kinds import CONFIG_MAP, added_kind
@@ -17,9 +19,7 @@ from orchestra.objects.kinds import CUSTOM_RESOURCE_DEFINITION as CRD
 from orchestra.objects.kinds import STORAGE_VERSION_MIGRATION as MIGRATION
 from orchestra.objects.strategies.storage_version_migration import FAILED, RUNNING, SUCCEEDED, has_condition
 from orchestra.pb import core
-from orchestra.store.informer import Informers
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.custom.test_custom_conversion import Webhook
 from tests.unit.control.controllers.cluster import RecordedEvents

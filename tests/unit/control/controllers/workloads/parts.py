@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 from orchestra.aio.supervisor import Supervisor
 from orchestra.aio.workqueue import WorkQueue
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.control.controllers.framework.contract import ControllerContext, Key, key_of
 from orchestra.control.controllers.framework.liveness import Liveness
@@ -15,10 +16,9 @@ from orchestra.control.controllers.workloads.backoff import PodBackoff
 from orchestra.control.controllers.workloads.dependents import Dependents
 from orchestra.control.controllers.workloads.plans.replica_sets import wanted_replicas
 from orchestra.control.controllers.workloads.pod_control import PodControl
+from orchestra.informers import Informers
 from orchestra.objects.kinds import POD, REPLICA_SET
 from orchestra.pb import apps, core
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents, replica_set
 

@@ -2,10 +2,10 @@
 
 import pytest
 
+from orchestra.apiserver.verbs.pod_batches import PodSeries
 from orchestra.base.errors import ApiError, Forbidden, Unavailable
 from orchestra.control.controllers.plans.pods import PodActions, pod_from_template
 from orchestra.objects.kinds import POD
-from orchestra.store.objects.verbs.pod_batches import PodSeries
 from tests.unit.control.controllers.workloads.parts import Parts
 
 

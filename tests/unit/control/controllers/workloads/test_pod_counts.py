@@ -6,9 +6,9 @@ from dataclasses import replace
 from orchestra.control.controllers.workloads.plans import replica_sets
 from orchestra.control.controllers.workloads.plans.replica_sets import ReplicasObserved
 from orchestra.control.controllers.workloads.pod_counts import PodCounter
+from orchestra.informers import BY_CONTROLLER, controller_uids
+from orchestra.informers.cache import ObjectCache
 from orchestra.objects.pods.network import ZONE_LABEL
-from orchestra.store.cache import ObjectCache
-from orchestra.store.informer import BY_CONTROLLER, controller_uids
 from tests.unit.control.controllers.workloads.plans.test_replica_sets import S, owner, pod
 
 

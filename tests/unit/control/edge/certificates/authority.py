@@ -9,7 +9,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from orchestra.control.edge.certificates.acme_client import AcmeError
+from orchestra.features.ingress.control.certificates.acme_client import AcmeError
 from orchestra.security.pki.keys import load_private, new_key
 
 DIRECTORY = "https://ca.invalid/directory"

@@ -4,17 +4,17 @@ import asyncio
 
 import pytest
 
-from orchestra.control.edge.certificates import acme_client, acme_orders
-from orchestra.control.edge.certificates.acme_client import AcmeError
-from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.kinds import INGRESS, SECRET
-from orchestra.objects.network.dns01.dns_zones import TEST_ANNOTATION, TEST_REQUESTED
-from orchestra.objects.network.https import (
+from orchestra.features.ingress.control.certificates import acme_client, acme_orders
+from orchestra.features.ingress.control.certificates.acme_client import AcmeError
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
+from orchestra.features.ingress.model.dns01.dns_zones import TEST_ANNOTATION, TEST_REQUESTED
+from orchestra.features.ingress.model.https import (
     DEFAULT_CERTIFICATE_SECRET,
     DNS_ZONE_SECRET_TYPE,
     AcmeSettings,
     read_certificate_statuses,
 )
+from orchestra.objects.kinds import INGRESS, SECRET
 from orchestra.pb import core, meta
 from tests.unit.control.edge.certificates.authority import DIRECTORY, Authority
 from tests.unit.control.edge.certificates.test_issuer import change, problem, site, stored

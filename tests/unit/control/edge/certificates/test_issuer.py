@@ -9,21 +9,21 @@ from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 
 from orchestra.base.errors import NotFound
-from orchestra.control.edge.certificates import acme_client, acme_orders
-from orchestra.control.edge.certificates.acme_client import AcmeError
-from orchestra.control.edge.certificates.ca_secrets import home_authority
-from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.findings.certificates import certificate_finding
-from orchestra.objects.kinds import INGRESS, RESOURCE_QUOTA, SECRET
-from orchestra.objects.manifests import load_documents
-from orchestra.objects.network import gateways
-from orchestra.objects.network.https import (
+from orchestra.features.diagnosis.model.certificates import certificate_finding
+from orchestra.features.ingress.control.certificates import acme_client, acme_orders
+from orchestra.features.ingress.control.certificates.acme_client import AcmeError
+from orchestra.features.ingress.control.certificates.ca_secrets import home_authority
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
+from orchestra.features.ingress.model.https import (
     CERTIFICATE,
     RETRY,
     STATUS_ANNOTATION,
     AcmeSettings,
     read_certificate_statuses,
 )
+from orchestra.objects.kinds import INGRESS, RESOURCE_QUOTA, SECRET
+from orchestra.objects.manifests import load_documents
+from orchestra.objects.network import gateways
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.certificates.authority import DIRECTORY, Authority

@@ -7,9 +7,9 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from orchestra.control.edge.certificates import plan, rate_limits
-from orchestra.control.edge.certificates.plan import CurrentCertificate, WantedCertificate
-from orchestra.control.edge.certificates.rate_limits import DAY, HOUR, WEEK
+from orchestra.features.ingress.control.certificates import plan, rate_limits
+from orchestra.features.ingress.control.certificates.plan import CurrentCertificate, WantedCertificate
+from orchestra.features.ingress.control.certificates.rate_limits import DAY, HOUR, WEEK
 
 START = 1_800_000_000
 A, B = "a.example.org", "b.example.org"

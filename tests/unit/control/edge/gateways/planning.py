@@ -4,18 +4,22 @@ from functools import partial
 
 import yaml
 
-from orchestra.control.edge.gateways.plans import statuses
-from orchestra.control.edge.gateways.plans.inputs import ClusterLookups, ParsedResource, ResourceRef
-from orchestra.control.edge.gateways.plans.planner import Planner
-from orchestra.control.edge.gateways.plans.programmed import (
+from orchestra.features.ingress.control.gateways.plans import statuses
+from orchestra.features.ingress.control.gateways.plans.inputs import (
+    ClusterLookups,
+    ParsedResource,
+    ResourceRef,
+)
+from orchestra.features.ingress.control.gateways.plans.planner import Planner
+from orchestra.features.ingress.control.gateways.plans.programmed import (
     ObservedGateway,
     listener_set_programmed,
     programmed_status,
 )
-from orchestra.control.edge.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
-from orchestra.control.edge.proxies import FrontStatus, ProxyNode
-from orchestra.control.edge.route_table import HostKey, RouteTable
-from orchestra.control.edge.tls_secrets import CheckedCertificate
+from orchestra.features.ingress.control.gateways.plans.target_ports import TARGET_PORTS, TargetPorts
+from orchestra.features.ingress.control.proxies import FrontStatus, ProxyNode
+from orchestra.features.ingress.control.route_table import HostKey, RouteTable
+from orchestra.features.ingress.control.tls_secrets import CheckedCertificate
 from orchestra.pb import core, meta
 from orchestra.pb import routes_v1_pb2 as routes
 

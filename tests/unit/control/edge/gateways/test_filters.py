@@ -3,7 +3,7 @@
 import pytest
 from google.protobuf import text_format
 
-from orchestra.objects.network.route_revisions import unguard_rules
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, Plans
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from orchestra.control.edge.gateways.plans.inputs import POOL_FACT, ResourceRef
-from orchestra.control.edge.gateways.plans.target_ports import TargetPorts
-from orchestra.control.edge.gateways.status_writer import service_name
+from orchestra.features.ingress.control.gateways.plans.inputs import POOL_FACT, ResourceRef
+from orchestra.features.ingress.control.gateways.plans.target_ports import TargetPorts
+from orchestra.features.ingress.control.gateways.status_writer import service_name
 from orchestra.objects.names import dns_1035_label
 from orchestra.pb import core
 from tests.unit.control.edge.gateways.planning import HTTP, Plans, https, said

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.control.edge.gateways.plans import listener_sets
-from orchestra.control.edge.route_table import HostKey, HostPart, SourceRoutes
+from orchestra.features.ingress.control.gateways.plans import listener_sets
+from orchestra.features.ingress.control.route_table import HostKey, HostPart, SourceRoutes
 from tests.unit.control.edge.gateways.planning import HTTP, Plans, https, said
 
 ALL = "allowedListeners: {namespaces: {from: All}}"

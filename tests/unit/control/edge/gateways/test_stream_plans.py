@@ -4,8 +4,8 @@ from collections import Counter
 
 import pytest
 
-from orchestra.control.edge.gateways.plans.inputs import ResourceRef
-from orchestra.control.edge.udp_endpoints import UdpBackend, weighted_slices
+from orchestra.features.ingress.control.gateways.plans.inputs import ResourceRef
+from orchestra.features.ingress.control.udp_endpoints import UdpBackend, weighted_slices
 from orchestra.objects.network.endpoint_weights import ENDPOINT_WEIGHT, SHARES_MAX
 from orchestra.pb import core, discovery
 from orchestra_agent.network.services.endpoints import endpoints_of

@@ -1,8 +1,8 @@
 """The objects of a cluster in which browsers can sign in."""
 
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL
-from orchestra.objects.browser_sign_in.dashboard import DASHBOARD_KEY, URL_ANNOTATION
-from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY, SessionKeys
+from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL
+from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, URL_ANNOTATION
+from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.pb import core
 from tests.unit.control.edge.leader import ingress
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from orchestra.objects.ingress.htpasswd import parse_htpasswd
-from orchestra.objects.ingress.parsing import parse_ingress_settings
+from orchestra.features.ingress.model.annotations.htpasswd import parse_htpasswd
+from orchestra.features.ingress.model.annotations.parsing import parse_ingress_settings
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.backends import forwarding_backend
-from orchestra_agent.network.ingress.haproxy.escaping import UnservableRule
-from orchestra_agent.network.ingress.haproxy.policies.basic_auth import over_load_budget
+from orchestra_agent.features.ingress.haproxy.backends import forwarding_backend
+from orchestra_agent.features.ingress.haproxy.escaping import UnservableRule
+from orchestra_agent.features.ingress.haproxy.policies.basic_auth import over_load_budget
 from tests.unit.control.edge.ingress.passwords import HASHES, SLOW_HASH, password_secret
 from tests.unit.control.edge.ingress.translating import Objects, global_settings
 from tests.unit.control.edge.leader import ingress, service

@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
+from orchestra.apiserver.authors import Author, writing_as
 from orchestra.base.errors import ApiError, NotFound
 from orchestra.control.agents.nodes.registration import refusal_reason
-from orchestra.control.edge import proxies
+from orchestra.features.ingress.control import proxies
+from orchestra.features.ingress.model.exposing import UP_LABELS
 from orchestra.objects.kinds import ENDPOINT_SLICE, INGRESS, INGRESS_CLASS, NODE, SECRET, SERVICE
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.names import PROXY_LABEL
-from orchestra.objects.network.exposing import UP_LABELS
 from orchestra.objects.network.ingress_classes import DEFAULT_ANNOTATION, DISABLED_ANNOTATION
 from orchestra.objects.pods.network import HOST, NETWORK_LABEL, VXLAN
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core, meta, networking
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.objects.authors import Author, writing_as
 from tests.unit.control.edge.ingress.passwords import password_secret
 from tests.unit.control.edge.ingress.translating import global_settings
 from tests.unit.control.edge.leader import ingress, leading, service

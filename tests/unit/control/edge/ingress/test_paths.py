@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.objects.network.route_revisions import unguard_rules
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra_agent.network.ingress.haproxy.hosts import plan_host
+from orchestra_agent.features.ingress.haproxy.hosts import plan_host
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all
 from tests.unit.control.edge.leader import decide, ingress, service
 from tests.unit.control.edge.tls import pair, secret

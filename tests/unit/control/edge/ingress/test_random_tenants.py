@@ -7,14 +7,14 @@ import random
 
 import pytest
 
-from orchestra.control.edge.ingress.host_facts import HostFactIndex, fact_hosts
-from orchestra.control.edge.ingress.translation import IngressDependencies, translate
-from orchestra.control.edge.route_table import RouteTable
-from orchestra.objects.network.path_patterns import pattern_for_prefix
-from orchestra_agent.network.ingress.endpoints import endpoints
-from orchestra_agent.network.ingress.haproxy.desired import DesiredConfig, protected_ports, service_ports
-from orchestra_agent.network.ingress.haproxy.tenancy import isolate_hosts
-from orchestra_agent.network.ingress.protected_pods import withhold_protected_pods
+from orchestra.features.ingress.control.ingresses.host_facts import HostFactIndex, fact_hosts
+from orchestra.features.ingress.control.ingresses.translation import IngressDependencies, translate
+from orchestra.features.ingress.control.route_table import RouteTable
+from orchestra.features.ingress.model.path_patterns import pattern_for_prefix
+from orchestra_agent.features.ingress.endpoints import endpoints
+from orchestra_agent.features.ingress.haproxy.desired import DesiredConfig, protected_ports, service_ports
+from orchestra_agent.features.ingress.haproxy.tenancy import isolate_hosts
+from orchestra_agent.features.ingress.protected_pods import withhold_protected_pods
 from orchestra_agent.network.services.catalog import ServiceCatalog
 from tests.unit.agents.network.ingress.test_protected_pods import HERE, POD, add_service, external_name
 from tests.unit.control.edge.leader import ingress, matching_rule

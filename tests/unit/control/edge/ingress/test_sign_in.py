@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestra.objects.browser_sign_in.annotations import SIGN_IN, SIGN_IN_TTL
-from orchestra.objects.browser_sign_in.dashboard import DASHBOARD_KEY, URL_ANNOTATION
-from orchestra.objects.browser_sign_in.session_keys import SESSION_KEYS_KEY
+from orchestra.features.ingress.model import route_revisions
+from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL
+from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, URL_ANNOTATION
+from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY
 from orchestra.objects.kinds import INGRESS, SECRET
-from orchestra.objects.network import route_revisions
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, Plans

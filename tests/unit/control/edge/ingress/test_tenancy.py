@@ -4,9 +4,16 @@ import asyncio
 
 import pytest
 
-from orchestra.control.edge.ingress.translation import IngressDependencies, translate
-from orchestra.control.edge.route_table import HostKey, HostPart, RouteTable, SourceRoutes, rank_rule, tenancy
-from orchestra.control.edge.tls_secrets import check_tls_secret
+from orchestra.features.ingress.control.ingresses.translation import IngressDependencies, translate
+from orchestra.features.ingress.control.route_table import (
+    HostKey,
+    HostPart,
+    RouteTable,
+    SourceRoutes,
+    rank_rule,
+    tenancy,
+)
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
 from orchestra.objects.kinds import INGRESS
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
@@ -269,7 +276,7 @@ def test_a_snippet_protects_if_it_can_refuse_a_request(cluster, snippet, served)
 
 
 def test_many_rules_push_no_protected_rule_out(cluster, monkeypatch):
-    monkeypatch.setattr("orchestra.control.edge.route_table.merging.RULES_PER_HOSTNAME_MAX", 20)
+    monkeypatch.setattr("orchestra.features.ingress.control.route_table.merging.RULES_PER_HOSTNAME_MAX", 20)
     monkeypatch.setattr(tenancy, "_COMPARISONS_MAX", 5)
     cluster.apply("evil/evil", "a.org/harmless", **ALLOW_LIST)
     cluster.apply("bank/open", "a.org/")

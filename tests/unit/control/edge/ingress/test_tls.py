@@ -3,9 +3,9 @@
 import pytest
 from cryptography import x509
 
-from orchestra.control.edge.route_table import HostPart, RouteTable, SourceRoutes
-from orchestra.control.edge.route_table.sources import HostKey
-from orchestra.objects.network.pem_bundles import certificates_in, limit_depth
+from orchestra.features.ingress.control.route_table import HostPart, RouteTable, SourceRoutes
+from orchestra.features.ingress.control.route_table.sources import HostKey
+from orchestra.features.ingress.model.pem_bundles import certificates_in, limit_depth
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.authorities import Identity, authority, secret_of
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all

@@ -5,13 +5,13 @@ import json
 
 import pytest
 
-from orchestra.control.insight.route_checks.rules import match_rule, rules_of_ingress
-from orchestra.objects.ingress.parsing import messages_for_author, parse_ingress_settings
+from orchestra.apiserver.options import WriteOptions
+from orchestra.features.diagnosis.control.route_checks.rules import match_rule, rules_of_ingress
+from orchestra.features.ingress.model.annotations.parsing import messages_for_author, parse_ingress_settings
+from orchestra.features.ingress.model.route_revisions import unguard_rules
 from orchestra.objects.kinds import SERVICE
-from orchestra.objects.network.route_revisions import unguard_rules
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
-from orchestra.store.objects.options import WriteOptions
 from tests.unit.control.edge.ingress.traefik_objects import annotated, resource, routed, traefik_definition
 from tests.unit.control.edge.ingress.translating import Objects, global_settings, translate_all
 from tests.unit.control.edge.leader import decide, ingress, leading, service

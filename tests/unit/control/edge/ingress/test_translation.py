@@ -2,15 +2,15 @@
 
 import pytest
 
-from orchestra.control.edge.ingress.translation import (
+from orchestra.features.ingress.control.ingresses.translation import (
     PATHS_MAX,
     IngressDependencies,
     refuse_if_too_large,
     translate,
 )
-from orchestra.control.edge.route_table import RouteTable
-from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.network.path_patterns import literal_prefix
+from orchestra.features.ingress.control.route_table import RouteTable
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
+from orchestra.features.ingress.model.path_patterns import literal_prefix
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.leader import decide, ingress, service

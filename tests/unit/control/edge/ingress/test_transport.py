@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.objects.ingress.parsing import parse_proxy_options
+from orchestra.features.ingress.model.annotations.parsing import parse_proxy_options
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.ingress.translating import global_settings, translate_all

@@ -1,13 +1,13 @@
 """Translates a list of objects into the entries of the route table, without a control plane."""
 
-from orchestra.control.edge.ingress.host_facts import HostFactIndex, fact_hosts
-from orchestra.control.edge.ingress.problems import Problem
-from orchestra.control.edge.ingress.translation import IngressDependencies, translate
-from orchestra.control.edge.route_table import RouteTable, SourceRoutes
-from orchestra.control.edge.tls_secrets import check_tls_secret
-from orchestra.objects.ingress.global_settings import CONFIG_MAP_KEY
-from orchestra.objects.ingress.parsing import parse_proxy_options
-from orchestra.objects.ingress.traefik.names import identifiers_of
+from orchestra.features.ingress.control.ingresses.host_facts import HostFactIndex, fact_hosts
+from orchestra.features.ingress.control.ingresses.problems import Problem
+from orchestra.features.ingress.control.ingresses.translation import IngressDependencies, translate
+from orchestra.features.ingress.control.route_table import RouteTable, SourceRoutes
+from orchestra.features.ingress.control.tls_secrets import check_tls_secret
+from orchestra.features.ingress.model.annotations.global_settings import CONFIG_MAP_KEY
+from orchestra.features.ingress.model.annotations.parsing import parse_proxy_options
+from orchestra.features.ingress.model.annotations.traefik.names import identifiers_of
 from orchestra.objects.kinds import CONFIG_MAP, INGRESS, SECRET, SERVICE, kind_of
 from orchestra.pb import core, custom
 from orchestra.pb import routes_v1_pb2 as routes

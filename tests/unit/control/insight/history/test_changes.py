@@ -5,12 +5,12 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import AlreadyExists, Unavailable
-from orchestra.control.insight.history.changes import ChangeRecorder
+from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, LEASE, SECRET
-from orchestra.store.objects import ObjectStore
 from tests.memory_store import MemoryStore
 from tests.unit.api.rest.test_costs import few_calls_on_the_loop
 from tests.unit.store import samples

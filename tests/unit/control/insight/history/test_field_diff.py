@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.control.insight.history.field_diff import FIELDS_MAX, changed_fields
+from orchestra.features.diagnosis.control.history.field_diff import FIELDS_MAX, changed_fields
 
 WEB, LOG = {"name": "web", "image": "web:1"}, {"name": "log", "image": "log:1"}
 

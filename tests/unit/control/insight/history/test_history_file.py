@@ -8,14 +8,20 @@ from types import SimpleNamespace
 
 import pytest
 
-from orchestra.control.insight.history.history_file import (
+from orchestra.features.diagnosis.control.history.history_file import (
     StorePosition,
     UnusableHistoryFile,
     read_history,
     write_history,
 )
-from orchestra.control.insight.history.series import CLUSTER, KEPT_SECONDS, UsageSample, pack, unpack
-from orchestra.control.insight.history.storage import ClusterHistory
+from orchestra.features.diagnosis.control.history.series import (
+    CLUSTER,
+    KEPT_SECONDS,
+    UsageSample,
+    pack,
+    unpack,
+)
+from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.pb import insight_v1_pb2 as pb
 
 STORE = StorePosition("cluster", 100)

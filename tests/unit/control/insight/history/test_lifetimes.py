@@ -2,7 +2,7 @@
 
 import pytest
 
-from orchestra.control.insight.history.lifetimes import Lifetimes
+from orchestra.features.diagnosis.control.history.lifetimes import Lifetimes
 from orchestra.pb import insight_v1_pb2 as pb
 from tests.memory_store import MemoryStore
 from tests.unit.migrations.old_stores import objects_of

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from orchestra.control.insight.history import series, timeline
-from orchestra.control.insight.history.series import (
+from orchestra.features.diagnosis.control.history import series, timeline
+from orchestra.features.diagnosis.control.history.series import (
     CLUSTER,
     SeriesStore,
     UsageSample,
@@ -15,7 +15,7 @@ from orchestra.control.insight.history.series import (
     pack,
     unpack,
 )
-from orchestra.control.insight.history.timeline import Timeline
+from orchestra.features.diagnosis.control.history.timeline import Timeline
 from orchestra.pb import insight_v1_pb2 as pb
 
 START = 1_800_000_000

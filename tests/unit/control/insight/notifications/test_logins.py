@@ -6,8 +6,8 @@ import pytest
 from yarl import URL
 
 from orchestra.base.url_logins import with_escaped_proxy_login
-from orchestra.control.insight.notifications.apprise_process import load_service
-from orchestra.objects.findings.notifications import read_destination
+from orchestra.features.diagnosis.control.notifications.apprise_process import load_service
+from orchestra.features.diagnosis.model.notifications import read_destination
 
 # Apprise imports this module on the Pythons that still have it.
 pytestmark = pytest.mark.filterwarnings("ignore:'imghdr' is deprecated:DeprecationWarning")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from orchestra.control.insight.notifications.apprise_process import load_service
-from orchestra.control.insight.notifications.messages import fit, without_secrets
+from orchestra.features.diagnosis.control.notifications.apprise_process import load_service
+from orchestra.features.diagnosis.control.notifications.messages import fit, without_secrets
 from orchestra.objects.findings.finding import id_from_text
 
 # Apprise imports this module on the Pythons that still have it.

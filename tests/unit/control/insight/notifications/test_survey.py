@@ -3,10 +3,10 @@
 import asyncio
 import time
 
-from orchestra.control.insight.notifications.survey import REPORTS_MAX, take_survey
-from orchestra.control.insight.notifications.tracker import Incident, ProblemKey, Report, Severity
-from orchestra.control.insight.refs import ObjectName
-from orchestra.objects.findings.notifications import Mute
+from orchestra.features.diagnosis.control.notifications.survey import REPORTS_MAX, take_survey
+from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
+from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.features.diagnosis.model.notifications import Mute
 from orchestra.objects.kinds import CRON_JOB, NODE, PERSISTENT_VOLUME, POD, STORAGE_CLASS
 from orchestra.objects.volumes import PROVIDED, PROVISIONER
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING

@@ -4,15 +4,20 @@ import random
 
 import pytest
 
-from orchestra.control.insight.notifications.stored_state import ChannelState, decode_state
-from orchestra.control.insight.notifications.tracker import (
+from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
+from orchestra.features.diagnosis.control.notifications.tracker import (
     INCIDENTS_MAX,
     ProblemKey,
     Report,
     Severity,
     Timing,
 )
-from orchestra.objects.findings.notifications import AFTER_SECONDS_DEFAULT, Mute, mutes_data, read_mutes
+from orchestra.features.diagnosis.model.notifications import (
+    AFTER_SECONDS_DEFAULT,
+    Mute,
+    mutes_data,
+    read_mutes,
+)
 
 TIMING = Timing(AFTER_SECONDS_DEFAULT)
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from orchestra.objects.ingress.global_settings import CONFIG_MAP_KEY
+from orchestra.features.ingress.model.annotations.global_settings import CONFIG_MAP_KEY
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.ingress.traefik_objects import resource, routed, traefik_definition

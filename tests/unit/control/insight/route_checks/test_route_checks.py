@@ -9,11 +9,11 @@ from datetime import UTC, datetime
 import pytest
 
 from orchestra.base.errors import BadRequest, NotFound
-from orchestra.control.insight.history.storage import ClusterHistory
-from orchestra.control.insight.route_checks.selectors import may_select_role
-from orchestra.control.insight.route_checks.target_ports import unknown_name
-from orchestra.control.insight.service import InsightLeader
-from orchestra.control.insight.sources import InsightSources, MastersInfo
+from orchestra.features.diagnosis.control.history.storage import ClusterHistory
+from orchestra.features.diagnosis.control.route_checks.selectors import may_select_role
+from orchestra.features.diagnosis.control.route_checks.target_ports import unknown_name
+from orchestra.features.diagnosis.control.service import InsightLeader
+from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.objects.codec.content import content_of, encoded_content
 from orchestra.objects.kinds import INGRESS_CLASS, POD, SERVICE, STATEFUL_SET
 from orchestra.objects.manifests import load_documents

@@ -7,14 +7,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from orchestra.cli.why.printing import answer_text, short_lines
 from orchestra.control.scheduling.advice import search
 from orchestra.control.scheduling.advice.changes import commands_of
 from orchestra.control.scheduling.advice.explanation import advise, examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.simulation import simulate
 from orchestra.control.scheduling.advice.subject import SchedulingSubject, draft_uid
-from orchestra.control.why.query import SchedulingResult
+from orchestra.features.diagnosis.commands.explanations.printing import answer_text, short_lines
+from orchestra.features.diagnosis.control.placement.query import SchedulingResult
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import apps, core
 from orchestra.pb.metrics_v1_pb2 import Usage

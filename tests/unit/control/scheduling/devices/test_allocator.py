@@ -2,7 +2,6 @@
 
 import pytest
 
-from orchestra.control.node_autoscaler.shapes import SHAPE_LABEL
 from orchestra.control.scheduling.advice.explanation import examine
 from orchestra.control.scheduling.advice.model import ClusterSnapshot, SimulatedCluster
 from orchestra.control.scheduling.advice.subject import SchedulingSubject
@@ -14,6 +13,7 @@ from orchestra.control.scheduling.devices.simulation import SimulatedDevices
 from orchestra.control.scheduling.model.cluster_view import ClusterView
 from orchestra.control.scheduling.model.pod_shape import shape_of
 from orchestra.control.scheduling.model.work_budget import DecisionPaused
+from orchestra.features.node_autoscaler.shapes import SHAPE_LABEL
 from orchestra.objects.devices import FINALIZER, reserve
 from orchestra.objects.devices.selectors import compile_selector
 from orchestra.objects.devices.taints import eviction_time

@@ -7,20 +7,20 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.worker_pool import sleep_with_replacement
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.manager import ControllerGroup
 from orchestra.control.scheduling.scheduler import Scheduler
+from orchestra.informers import Informers
 from orchestra.master.tree.controllers import declare_controllers
 from orchestra.objects.devices import ADMIN_ACCESS_LABEL, FINALIZER, RESERVATIONS_MAX
 from orchestra.objects.kinds import NAMESPACE, NODE, POD, RESOURCE_CLAIM, RESOURCE_SLICE
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.pb import core, meta, resource, scheduling
-from orchestra.store.informer import Informers
 from orchestra.store.kv.contract import StoreUnavailable
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.worker_pool import sleep_with_replacement
 from tests.memory_store import MemoryStore
 from tests.unit.control.controllers.cluster import RecordedEvents
 from tests.unit.control.scheduling.devices.making import (

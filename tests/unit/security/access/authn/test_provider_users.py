@@ -3,12 +3,12 @@
 import pytest
 
 from orchestra.base.errors import PreconditionFailed
+from orchestra.features.dashboard.api.provider_sessions import ProviderSessions
+from orchestra.features.vpn.control.records import VpnRecords
 from orchestra.pb import vpn_v1_pb2 as vpn
 from orchestra.security.access.authn import provider_users
-from orchestra.security.access.authn.provider_sessions import ProviderSessions
 from orchestra.security.access.authn.provider_users import ProviderLogin, ProviderUsers, Revoked, StampedToken
 from orchestra.security.access.authn.user_revocation import revoke_user
-from orchestra.security.access.authn.vpn_records import VpnRecords
 from orchestra.security.auth.model import User
 from tests.unit.security.access.authn.test_vpn_records import GATEWAY, Person, add, cache, clock
 

@@ -6,16 +6,16 @@ import pytest
 
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import AlreadyExists, BadRequest, PreconditionFailed, Unauthorized
-from orchestra.pb import trust_v1_pb2 as trust
-from orchestra.pb import vpn_v1_pb2 as pb
-from orchestra.security.access.authn.credential_cache import CredentialCache
-from orchestra.security.access.authn.credentials import CredentialManager
-from orchestra.security.access.authn.vpn_records import (
+from orchestra.features.vpn.control.records import (
     CLIENTS_PER_OWNER_MAX,
     EXTERNAL_TTL_SECONDS,
     VpnRecords,
     free_address,
 )
+from orchestra.pb import trust_v1_pb2 as trust
+from orchestra.pb import vpn_v1_pb2 as pb
+from orchestra.security.access.authn.credential_cache import CredentialCache
+from orchestra.security.access.authn.credentials import CredentialManager
 from orchestra.security.access.calls import Caller
 from orchestra.security.access.keyring.master_keys import MasterKeys
 from orchestra.security.auth.model import UNSECURED, User

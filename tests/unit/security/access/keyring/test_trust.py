@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.aio.rpc.contract import Tls
-from orchestra.aio.rpc.http2.certificates import client_context, server_context
+from orchestra.aio.rpc.native.certificates import client_context, server_context
 from orchestra.base.addresses import CLUSTER_TLS_NAME
 from orchestra.objects.aggregation import FRONT_PROXY_NAME
 from orchestra.objects.copying import copy_of

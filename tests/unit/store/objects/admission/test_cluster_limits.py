@@ -4,13 +4,13 @@ import random
 
 import pytest
 
+from orchestra.apiserver import ObjectStore, WriteOptions
+from orchestra.apiserver.admission.plugins.cluster_limits import LIMITS, ClusterLimit
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.base.errors import AlreadyExists, Forbidden
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.admission.plugins.cluster_limits import LIMITS, ClusterLimit
-from orchestra.store.objects.encoding import encode_for_storage
 from scripts.cost_fuzzer.growing import base_object, grow
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore

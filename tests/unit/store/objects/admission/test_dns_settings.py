@@ -2,8 +2,8 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore, WriteOptions
 
 USUAL_COREFILE = """
 .:53 {

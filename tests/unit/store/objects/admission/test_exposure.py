@@ -4,8 +4,12 @@ import json
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.plugins.exposure_memories import NAMESPACE_MEMORIES_MAX
+from orchestra.apiserver.bundled import bundled_definitions
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import Forbidden, Invalid
-from orchestra.master.backups.namespace_plan import Target, plan_namespace
+from orchestra.features.backups.control.namespace_plan import Target, plan_namespace
 from orchestra.objects import kinds
 from orchestra.objects.exposure import policy
 from orchestra.objects.exposure.memory import Memory
@@ -20,10 +24,6 @@ from orchestra.objects.own_names import RESTORER
 from orchestra.objects.pods.network import POLICIES_ENFORCED
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Put, Range, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.plugins.exposure_memories import NAMESPACE_MEMORIES_MAX
-from orchestra.store.objects.bundled import bundled_definitions
-from orchestra.store.objects.options import WriteOptions
 from tests.unit.api.rest.asking import Rest
 from tests.unit.api.rest.custom.widgets import good
 from tests.unit.control.edge.leader import ingress

@@ -3,10 +3,10 @@
 import asyncio
 from types import SimpleNamespace
 
+from orchestra.apiserver.admission.lookups import CACHE_SECONDS, LookupCache
+from orchestra.apiserver.guarded_store import GuardedStore
 from orchestra.objects.kinds import NAMESPACE
 from orchestra.pb import core
-from orchestra.store.objects.admission.lookups import CACHE_SECONDS, LookupCache
-from orchestra.store.objects.guarded_store import GuardedStore
 
 
 async def test_a_new_entry_evicts_the_old_ones(objects, store):

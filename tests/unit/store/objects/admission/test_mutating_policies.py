@@ -2,10 +2,10 @@
 
 import pytest
 
+from orchestra.apiserver.authors import EXEMPT, writing_as
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects.kinds import CONFIG_MAP, MUTATING_ADMISSION_POLICY_BINDING, POD
 from orchestra.pb import core
-from orchestra.store.objects.authors import EXEMPT, writing_as
 from tests.unit.api.rest.test_mutating_policies import mutation
 from tests.unit.store.objects.admission.test_policies import config, enforce, made, policy, rule
 

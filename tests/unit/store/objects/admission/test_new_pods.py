@@ -2,6 +2,8 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import encode_for_storage
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.base.service_account_files import MOUNT_PATH
 from orchestra.migrations.store.runner import migrate_object
@@ -14,8 +16,6 @@ from orchestra.objects.pods.admission.pod_security import LABEL_PREFIX
 from orchestra.objects.pods.references import config_references
 from orchestra.pb import core, meta
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import encode_for_storage
 from tests.unit.store.samples import pod
 
 LOST = default_tolerations.UNREACHABLE_TAINT

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import Forbidden, Invalid
 from orchestra.objects import kinds
 from orchestra.objects.copying import copy_of
@@ -14,7 +15,6 @@ from orchestra.objects.own_names.usages import usages_in
 from orchestra.objects.workloads.controller_revisions import revision_data
 from orchestra.objects.workloads.jobs import job_from
 from orchestra.pb import apps, custom
-from orchestra.store.objects.options import WriteOptions
 from tests.unit.store.samples import sample
 
 CLIENT = WriteOptions(manager="kubectl")

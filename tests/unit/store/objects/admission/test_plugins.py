@@ -2,13 +2,13 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission import controller_plugins
+from orchestra.apiserver.options import WriteOptions
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.objects.kinds import NODE, POD, PRIORITY_CLASS, RUNTIME_CLASS
 from orchestra.objects.traffic.other_controllers import admitted_class
 from orchestra.pb import core, networking, scheduling
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission import controller_plugins
-from orchestra.store.objects.options import WriteOptions
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.control.edge.leader import ingress

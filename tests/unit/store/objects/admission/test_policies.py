@@ -5,14 +5,14 @@ import random
 
 import pytest
 
+from orchestra.apiserver import ObjectStore, WriteOptions
+from orchestra.apiserver.authors import EXEMPT, Author, writing_as
 from orchestra.base.errors import Forbidden, InternalError, Invalid
 from orchestra.objects.cel import AccessDecision
 from orchestra.objects.codec import from_manifest
 from orchestra.objects.expressions.type_checking import resources_to_check, type_check
 from orchestra.objects.kinds import CONFIG_MAP, VALIDATING_ADMISSION_POLICY_BINDING
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore, WriteOptions
-from orchestra.store.objects.authors import EXEMPT, Author, writing_as
 from tests.unit.objects.custom.samples import custom, definition, version
 
 DENIED = "ValidatingAdmissionPolicy 'p' with binding 'b' denied request: "

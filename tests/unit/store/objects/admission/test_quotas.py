@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import AlreadyExists, Forbidden, Invalid
 from orchestra.objects.kinds import LIMIT_RANGE, POD, RESOURCE_QUOTA, SERVICE
 from orchestra.objects.volumes import UNLIMITED_SIZE
-from orchestra.store.objects import ObjectStore
 from tests.conformance.place import message
 from tests.conformance.policies import asking, budget, claim, limit_range, quota, service, texts
 from tests.memory_store import MemoryStore

@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Forbidden
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NODE
 from orchestra.objects.nodes.declared_features import DECLARED_FEATURES
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
 from tests.unit.store.samples import pod
 
 

@@ -4,8 +4,8 @@ import copy
 
 import pytest
 
+from orchestra.apiserver.bundled import bundled_crd, bundled_definitions
 from orchestra.objects.custom import CustomDefinition
-from orchestra.store.objects.bundled import bundled_crd, bundled_definitions
 from tests.libraries import without_re2
 
 VERSIONS = {each.kind.kind: each.storage for each in bundled_definitions()}

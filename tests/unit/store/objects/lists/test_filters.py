@@ -2,14 +2,14 @@
 
 import pytest
 
+from orchestra.apiserver.encoding import ObjectDecoder, UnreadableObject, encode_for_storage
+from orchestra.apiserver.guarded_store import GuardedStore
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.lists.lister import ObjectLister
 from orchestra.objects.kinds import POD
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import core
 from orchestra.store.mvcc.model import Put, Range, RangeResult
-from orchestra.store.objects.encoding import ObjectDecoder, UnreadableObject, encode_for_storage
-from orchestra.store.objects.guarded_store import GuardedStore
-from orchestra.store.objects.lists.filters import Filter
-from orchestra.store.objects.lists.lister import ObjectLister
 from tests.memory_store import MemoryStore
 
 

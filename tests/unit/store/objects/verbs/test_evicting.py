@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import PreconditionFailed, TooManyRequests
 from orchestra.control.controllers.plans.ownership import controller_reference
 from orchestra.objects.kinds import POD
 from orchestra.pb import meta
-from orchestra.store.objects import ObjectStore
 from tests.conformance.place import message, pod, workload_manifest
 from tests.conformance.policies import budget
 from tests.unit.store.objects.admission.test_quotas import DistantStore, create

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.base.errors import ApiError, Forbidden
 from orchestra.objects.copying import copy_of
 from orchestra.objects.kinds import NAMESPACE, POD, RESOURCE_QUOTA
 from orchestra.objects.pods import token_volume
 from orchestra.pb import core
 from orchestra.store.mvcc.model import RangeResult
-from orchestra.store.objects import ObjectStore, WriteOptions
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store import samples

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.encoding import OUTDATED_BYTES, with_expanded_fields
+from orchestra.apiserver.lists.lister import CHUNK_KEYS
 from orchestra.base.errors import Unavailable
 from orchestra.objects.kinds import CONFIG_MAP, POD, Kind
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import core
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.encoding import OUTDATED_BYTES, with_expanded_fields
-from orchestra.store.objects.lists.lister import CHUNK_KEYS
 from tests.contract.apis.steps import EVERY_KIND, place
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import node, pod, sample

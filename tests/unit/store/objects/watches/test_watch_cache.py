@@ -7,16 +7,16 @@ from contextlib import ExitStack
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.lists.filters import Filter
+from orchestra.apiserver.watches import watch_cache
+from orchestra.apiserver.watches.watcher_index import WatcherIndex
 from orchestra.base.errors import Expired, InternalError
 from orchestra.objects.kinds import CONFIG_MAP, POD
 from orchestra.objects.selectors import parse_field_selector, parse_label_selector
 from orchestra.pb import core, meta
 from orchestra.store.kv.watch_hub import BOOKMARK_REVISIONS
 from orchestra.store.mvcc.model import Put, Txn
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.lists.filters import Filter
-from orchestra.store.objects.watches import watch_cache
-from orchestra.store.objects.watches.watcher_index import WatcherIndex
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import pod
 

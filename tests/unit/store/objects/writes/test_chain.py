@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
+from orchestra.apiserver.reservations import NO_RESERVATIONS, ReservationSet
 from orchestra.base.errors import Forbidden, Invalid, NotFound
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, RESOURCE_QUOTA
 from orchestra.pb import autoscaling, core, meta
 from orchestra.store.mvcc.model import Range, RangeResult
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.admission.contract import CREATE, DELETE, UPDATE, Plugin, Request
-from orchestra.store.objects.reservations import NO_RESERVATIONS, ReservationSet
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 from tests.unit.store.samples import deployment, pod

@@ -2,12 +2,12 @@
 
 from collections import Counter
 
+from orchestra.apiserver import ObjectStore
+from orchestra.apiserver.writes import commit
 from orchestra.objects.kinds import EVENT
 from orchestra.pb import core
 from orchestra.store.mvcc.keyindex import prefix_end
 from orchestra.store.mvcc.model import Range
-from orchestra.store.objects import ObjectStore
-from orchestra.store.objects.writes import commit
 
 
 async def test_a_lease_holds_only_so_many_events(objects: ObjectStore, store, monkeypatch) -> None:

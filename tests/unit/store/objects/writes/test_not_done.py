@@ -2,12 +2,12 @@
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Unavailable
 from orchestra.objects.kinds import POD
 from orchestra.pb import core, meta
 from orchestra.store.kv.contract import NotProposed, StoreUnavailable
 from orchestra.store.mvcc.model import Range, RangeResult, Txn, TxnResult
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 

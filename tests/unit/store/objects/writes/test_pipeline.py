@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import Conflict, Unavailable
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import core, meta
 from orchestra.store.kv.contract import NotProposed
 from orchestra.store.mvcc.model import Txn, TxnResult
-from orchestra.store.objects import ObjectStore
 from tests.manual_clock import ManualClock
 from tests.memory_store import MemoryStore
 

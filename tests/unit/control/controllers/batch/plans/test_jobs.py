@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from orchestra.apiserver.verbs.evicting import EVICTION_API_CAUSE
 from orchestra.control.controllers.batch.plans import cron_jobs
 from orchestra.control.controllers.batch.plans.job_counts import PODS_PER_RECONCILE_MAX
 from orchestra.control.controllers.batch.plans.job_pods import (
@@ -19,7 +20,6 @@ from orchestra.objects.pods.fencing import AT_MOST_ONE
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.workloads import jobs
 from orchestra.pb import batch, core
-from orchestra.store.objects.verbs.evicting import EVICTION_API_CAUSE
 from tests.unit.objects.test_jobs import INDEXED, stored
 
 NOW = 6000

@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.control.controllers.storage.mirrors.arbiter import Change, Situation, decide, write_change
-from orchestra.control.controllers.storage.mirrors.status import why_degraded
+from orchestra.features.drbd.control.arbiter import Change, Situation, decide, write_change
+from orchestra.features.drbd.control.status import why_degraded
 from orchestra.objects import volumes
-from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror, write_mirror
+from orchestra.objects.volumes.drbd import ALONE, HANDOVER, IN_SYNC, LINKING, Mirror, write_mirror
 from orchestra.objects.volumes.versions import version_of
 from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport as Report

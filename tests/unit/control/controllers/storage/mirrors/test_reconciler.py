@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from orchestra.aio.supervisor import Supervisor
+from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import NotFound
 from orchestra.control.controllers.framework.contract import ControllerContext
@@ -12,15 +13,16 @@ from orchestra.control.controllers.framework.liveness import Liveness
 from orchestra.control.controllers.framework.pod_loads import PodLoads
 from orchestra.control.controllers.framework.runner import Controller
 from orchestra.control.controllers.framework.settings import ControllerSettings
-from orchestra.control.controllers.storage.mirrors.reconciler import MirrorsReconciler
 from orchestra.control.scheduling.algorithm.fit_check import why_unplaced
+from orchestra.features.drbd.control.reconciler import MirrorsReconciler
+from orchestra.informers import Informers
 from orchestra.objects import volumes
 from orchestra.objects.kinds import NODE, PERSISTENT_VOLUME, POD
 from orchestra.objects.network.sites import SITE_LABEL
 from orchestra.objects.nodes.disk_failure import DISK_FAILURE, DISK_HUNG, DISK_READ_ONLY, FILE_SYSTEM_ERRORS
 from orchestra.objects.pods.fencing import AT_MOST_ONE, PINNED
 from orchestra.objects.volumes.copies import COPIES
-from orchestra.objects.volumes.mirrors import (
+from orchestra.objects.volumes.drbd import (
     IN_SYNC,
     OVERWRITTEN_ON,
     Mirror,
@@ -30,8 +32,6 @@ from orchestra.objects.volumes.mirrors import (
 )
 from orchestra.pb import core, storage
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport, MirrorReports
-from orchestra.store.informer import Informers
-from orchestra.store.objects import ObjectStore
 from tests.conformance import claims
 from tests.conformance.place import message
 from tests.memory_store import MemoryStore

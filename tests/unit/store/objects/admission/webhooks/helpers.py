@@ -1,7 +1,7 @@
 """What the tests of webhooks write and install."""
 
+from orchestra.apiserver import WriteOptions
 from orchestra.pb import core
-from orchestra.store.objects import WriteOptions
 from tests.unit.store import samples
 from tests.webhook_servers import configuration, hook
 

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from orchestra.api.rest.status import failure_status
+from orchestra.apiserver.admission.webhooks import reviews
+from orchestra.apiserver.extension_client import ExtensionResponse, failure_message
 from orchestra.base.errors import InternalError, NotFound
 from orchestra.objects.kinds import CONFIG_MAP
-from orchestra.store.objects.admission.webhooks import reviews
-from orchestra.store.objects.extension_client import ExtensionResponse, failure_message
 from tests.unit.store.objects.admission.webhooks.helpers import config_map, install
 from tests.webhook_servers import add, patch
 

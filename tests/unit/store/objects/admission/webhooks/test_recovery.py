@@ -4,11 +4,11 @@ from contextlib import nullcontext
 
 import pytest
 
+from orchestra.apiserver import authors
+from orchestra.apiserver.admission.attributes import ObjectType
 from orchestra.base.errors import InternalError
 from orchestra.objects.kinds import SERVICE_ACCOUNT
 from orchestra.pb import authentication
-from orchestra.store.objects import authors
-from orchestra.store.objects.admission.attributes import ObjectType
 from tests.webhook_servers import EVERYTHING, Servers, configuration, dead, hook
 
 

@@ -11,14 +11,14 @@ import pytest
 from orchestra.api.grpc.cluster_info import MasterInfo
 from orchestra.api.grpc.server import ApiServer
 from orchestra.api.grpc.streams import StreamsService
+from orchestra.apiserver import ObjectStore, WriteOptions, authors
+from orchestra.apiserver.encoding import with_expanded_fields
 from orchestra.base.errors import Forbidden, InternalError, Invalid, TooManyRequests
 from orchestra.objects.codec import served_json
 from orchestra.objects.kinds import CONFIG_MAP, DEPLOYMENT, NAMESPACE, POD, VALIDATING_WEBHOOK_CONFIGURATION
 from orchestra.pb import core, meta
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.filters.web_context import WebContext
-from orchestra.store.objects import ObjectStore, WriteOptions, authors
-from orchestra.store.objects.encoding import with_expanded_fields
 from tests.unit.api.rest.asking import Exchange
 from tests.unit.objects.custom import samples as custom
 from tests.unit.store import samples

@@ -6,8 +6,8 @@ model of it. A folder or an image is the tuple of the rows in it, and an image w
 
 from dataclasses import replace
 
-from orchestra.control.controllers.storage.mirrors import arbiter, placement
-from orchestra.control.controllers.storage.plans.copies.model import (
+from orchestra.features.drbd.control import arbiter, placement
+from orchestra.features.volume_copies.control.plans.model import (
     ColocationGroup,
     ConsecutiveFailures,
     DeletePods,
@@ -15,11 +15,11 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     VolumeObserved,
     Write,
 )
-from orchestra.control.controllers.storage.plans.copies.planner import plan
+from orchestra.features.volume_copies.control.plans.planner import plan
 from orchestra.objects import volumes
-from orchestra.objects.volumes import mirrors
+from orchestra.objects.volumes import drbd
 from orchestra.objects.volumes.copies import Task, read_copies, write_copies
-from orchestra.objects.volumes.mirrors import ALONE, HANDOVER, LINKING, Mirror, read_mirror, write_mirror
+from orchestra.objects.volumes.drbd import ALONE, HANDOVER, LINKING, Mirror, read_mirror, write_mirror
 from orchestra.pb import core, storage
 from orchestra.pb.copies_v1_pb2 import CopyCommand, CopyResult
 from orchestra.pb.mirrors_v1_pb2 import MirrorReport
@@ -60,7 +60,7 @@ class Volume:
     def data(self):
         """What a pod would see, or None if it could not start."""
         plain = self.folders[self.node].get("data")
-        if not mirrors.uses_mirror(self.object):
+        if not drbd.uses_mirror(self.object):
             return plain
         is_usable = plain is None and self.mirror.is_formatted and self.mirror.state != HANDOVER
         return self.images.get(self.node) if is_usable else None
@@ -104,7 +104,7 @@ class MirrorWorld:
             self.pod.spec.nodeName = nodes.pop()
             self.pods_started += 1
             self.rows = self.volumes[0].data if self.rows is None else self.rows
-        mirrored = [each for each in self.volumes if mirrors.uses_mirror(each.object)]
+        mirrored = [each for each in self.volumes if drbd.uses_mirror(each.object)]
         is_blocked = any(each.mirror.is_in_sync and each.mirror.peer in self.lost for each in mirrored)
         if self.rows is None or is_blocked or any(each.node != self.pod.spec.nodeName for each in mirrored):
             return
@@ -200,11 +200,11 @@ class MirrorWorld:
         node, command = commands[0]
         folders = volume.folders[node]
         verb = CopyCommand.Verb.Name(command.verb)
-        uses_mirror = mirrors.uses_mirror(volume.object)
+        uses_mirror = drbd.uses_mirror(volume.object)
         if verb in ("SEND", "COPY", "CHECK", "MEASURE"):
             source = command.source or "data"
             rows = volume.images[node] if uses_mirror and source == "data" else folders[source]
-            if command.target == mirrors.MIRRORED_DATA_FOLDER:
+            if command.target == drbd.MIRRORED_DATA_FOLDER:
                 assert volume.mirror.is_converting
                 self.write_image(volume, rows)
             elif command.target:
@@ -225,7 +225,7 @@ class MirrorWorld:
             volume.installed[node] = command.task
         for folder in command.folders:
             folders.pop(folder, None)
-        if mirrors.MIRROR_FOLDER in command.folders:
+        if drbd.MIRROR_FOLDER in command.folders:
             assert not volume.is_mirrored
             volume.images.pop(node, None)
         return CopyResult(kept=command.target in folders)

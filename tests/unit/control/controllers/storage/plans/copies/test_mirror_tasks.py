@@ -5,7 +5,7 @@ import random
 import pytest
 
 from orchestra.control.controllers.plans.failover import Storage, claim_use
-from orchestra.control.controllers.storage.mirrors import arbiter, status
+from orchestra.features.drbd.control import arbiter, status
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import CONVERT, COPYING, INSTALLING, NO_ROOM, STOPPING
 from orchestra.pb import storage

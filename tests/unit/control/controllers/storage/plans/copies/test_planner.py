@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from orchestra.control.controllers.storage.plans.copies.model import (
+from orchestra.features.volume_copies.control.plans.model import (
     ConsecutiveFailures,
     DeletePods,
     RunCopyCommands,
@@ -16,7 +16,7 @@ from orchestra.control.controllers.storage.plans.copies.model import (
     Wait,
     Write,
 )
-from orchestra.control.controllers.storage.plans.copies.planner import plan
+from orchestra.features.volume_copies.control.plans.planner import plan
 from orchestra.objects import volumes
 from orchestra.objects.volumes.copies import Task, read_copies, write_copies
 from orchestra.pb import core, storage

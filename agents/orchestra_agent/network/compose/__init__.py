@@ -1,1 +1,0 @@
-"""Gives Compose pods the names and the separation of Docker's networks. See `objects/network/compose`."""

@@ -1,4 +1,0 @@
-"""The node's part of mirrored volumes, which DRBD replicates synchronously between two nodes.
-
-Read `orchestra/objects/volumes/mirrors.py` first, which defines the protocol and its terms.
-"""

@@ -1,0 +1,210 @@
+"""Implements `orchestra backup list` and `backup restore`. The leader does the work."""
+
+import asyncio
+import os
+import posixpath
+import tarfile
+import tempfile
+import time
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Final, TypedDict
+
+from orchestra.aio.waiting import in_daemon_thread
+from orchestra.base.errors import ApiError, NotFound, OrchestraError, UsageError
+from orchestra.base.system.portability import IS_WINDOWS, file_name_for
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.cli.pods.archives import unpack
+from orchestra.cli.pods.blocking_streams import thread_safe_warn
+from orchestra.cli.printing.structured import FORMATTERS
+from orchestra.cli.printing.tables import plain_table
+from orchestra.cli.printing.tabs import printable
+from orchestra.cli.session import Session
+from orchestra.cli.standard_output import ByteWriter
+from orchestra.features.backups.commands import print_restores as printing
+from orchestra.features.backups.commands.stored_backups import parse_moment
+from orchestra.pb import recovery_v1_pb2 as pb
+
+# The name in the archive of `Recovery.Read`.
+_TOP: Final = "restored"
+_WHOLE_SOURCE_FLAGS: Final = ("to", "to-namespace", "storage-class", "allow-empty", "force")
+_PROGRESS_SECONDS: Final = 3.0
+_CANCEL_SECONDS: Final = 5.0
+
+
+class _Selection(TypedDict):
+    name: str
+    path: str
+    namespace: str
+    at: int
+    series: str
+
+
+def _selection(session: Session) -> _Selection:
+    if len(session.arguments) > 2 or "" in session.arguments:
+        raise UsageError("expected [NAME [PATH]]")
+    name, path, *_ = *session.arguments, "", ""
+    at = max(parse_moment(session.options.at, time.time()), 1) if "at" in session.given_flags else 0
+    namespace = session.namespace if "namespace" in session.given_flags else ""
+    if not f"{name}{namespace}{session.options.series}".isprintable():
+        raise UsageError("a name has characters that cannot be printed")
+    return {"name": name, "path": path, "namespace": namespace, "at": at, "series": session.options.series}
+
+
+async def list_backups(session: Session) -> int:
+    options = session.options
+    if options.output not in ("", "json", "yaml"):
+        raise UsageError("--output must be 'yaml' or 'json'")
+    selection = _selection(session)
+    listing = await session.client.backups.list(**selection)
+    session.warn_all(map(printable, listing.notes))
+    now = session.now_ns() // NS_PER_SECOND
+    if options.output:
+        session.write(FORMATTERS[options.output](printing.listing_data(listing)))
+        return 0
+    if selection["path"]:
+        columns, rows = printing.file_table(listing)
+    elif selection["name"]:
+        columns, rows = printing.version_table(listing, now)
+    else:
+        columns, rows = printing.source_table(listing)
+    if rows:
+        session.write(plain_table(columns, rows, headers=not options.no_headers))
+    else:
+        session.hint("The folder is empty." if selection["path"] else "No backups of such data were found.")
+    return 0
+
+
+async def restore(session: Session) -> int:
+    selection = _selection(session)
+    options = session.options
+    is_download = "output" in session.given_flags
+    if is_download or selection["path"]:
+        for flag in (each for each in _WHOLE_SOURCE_FLAGS if each in session.given_flags):
+            raise UsageError(f"--{flag} is for whole volumes, and cannot go with a PATH or --output")
+    if is_download:
+        if not selection["name"] or not options.output:
+            raise UsageError("--output needs a NAME, and a path on this computer or -")
+        await _download(session, selection, options.output)
+        return 0
+    calls = session.client.backups
+    started = await calls.start_restore(
+        **selection,
+        to_namespace=options.to_namespace,
+        to_node=options.to,
+        storage_class=options.storage_class,
+        allow_empty=options.allow_empty,
+        force=options.force,
+    )
+    shown = ""
+    shown_at = time.monotonic()
+
+    def show(run: pb.Run) -> None:
+        nonlocal shown, shown_at
+        for line in run.lines:
+            text = "\n".join(map(printable, line.text.splitlines()))
+            (session.warn if line.is_remark else session.print_line)(text)
+        step = printing.step_text(run.step)
+        if step and step != shown and time.monotonic() > shown_at + _PROGRESS_SECONDS:
+            shown = step
+            shown_at = time.monotonic()
+            session.hint(f"  {step}")
+
+    try:
+        return 1 if (await calls.wait_for_restore(started, show)).has_failed else 0
+    except NotFound:
+        raise OrchestraError("the leading master has changed, which ends a restore: run this again") from None
+    except asyncio.CancelledError:
+        try:
+            await asyncio.wait_for(calls.cancel_restore(started), _CANCEL_SECONDS)
+        except (ApiError, TimeoutError):
+            session.warn("No master answers, so the restore may go on.")
+        raise
+
+
+class _Archive:
+    """Lets another thread read the archive of `Recovery.Read`."""
+
+    def __init__(self, session: Session, chunks: AsyncIterator[pb.Chunk]) -> None:
+        self._session = session
+        self._chunks = chunks
+        self._loop = asyncio.get_running_loop()
+        self._pending = memoryview(b"")
+
+    async def next_data(self) -> bytes:
+        async for chunk in self._chunks:
+            if chunk.note:
+                self._session.warn(printable(chunk.note))
+            if chunk.data:
+                return chunk.data
+        return b""
+
+    def read(self, size: int) -> bytes:
+        if not self._pending:
+            self._pending = memoryview(
+                asyncio.run_coroutine_threadsafe(self.next_data(), self._loop).result()
+            )
+        data = bytes(self._pending[:size])
+        self._pending = self._pending[size:]
+        return data
+
+
+def _local_target(selection: _Selection, output: str) -> Path:
+    target = Path(output)
+    if target.is_dir():
+        names = (posixpath.basename(posixpath.normpath(selection[each] or ".")) for each in ("path", "name"))
+        target /= file_name_for(next((each for each in names if each not in ("", ".", "..")), _TOP))
+    elif output.endswith(("/", os.sep)) or not target.parent.is_dir():
+        raise OrchestraError(
+            f"--output: there is no folder {output if target.parent.is_dir() else target.parent}"
+        )
+    if os.path.lexists(target):
+        raise OrchestraError(f"{target} exists: name another --output")
+    return target
+
+
+def _print_file(archive: _Archive, out: ByteWriter) -> None:
+    with tarfile.open(fileobj=archive, mode="r|") as members:  # type: ignore[call-overload]
+        member = members.next()
+        if member is None or not member.isreg():
+            raise OrchestraError("only a file can be printed: give --output a path")
+        content = members.extractfile(member)
+        while data := content.read(1 << 20):
+            out.write(data)
+
+
+def rename_exclusively(draft: Path, target: Path) -> None:
+    """Refuses a target that has appeared during the download."""
+    try:
+        # Elsewhere than on Windows, a rename replaces its target.
+        if not IS_WINDOWS:
+            if draft.is_dir() and not draft.is_symlink():
+                target.mkdir()
+            else:
+                target.touch(exist_ok=False)
+        draft.rename(target)
+    except FileExistsError:
+        raise OrchestraError(f"{target} exists by now: name another --output") from None
+
+
+async def _download(session: Session, selection: _Selection, output: str) -> None:
+    target = None if output == "-" else _local_target(selection, output)
+    chunks = session.client.backups.read(**selection)
+    archive = _Archive(session, chunks)
+    if target is None:
+        await in_daemon_thread(lambda: _print_file(archive, ByteWriter(session.out)))
+        await archive.next_data()
+        return
+    warn = thread_safe_warn(session)
+    # A part must not look like the whole.
+    with tempfile.TemporaryDirectory(prefix=".orchestra-restoring-", dir=target.parent) as folder:
+        draft = Path(folder, _TOP)
+        await in_daemon_thread(
+            lambda: unpack(archive, _TOP, draft, lambda text: warn(text.replace(str(draft), str(target))))
+        )
+        while await archive.next_data():
+            pass
+        if not os.path.lexists(draft):
+            raise OrchestraError("that is neither a file nor a folder")
+        rename_exclusively(draft, target)
+    session.print_line(printable(f"Saved {os.fsencode(target).decode(errors='backslashreplace')}"))

@@ -1,0 +1,70 @@
+"""Sends one message or one heartbeat, within a time limit."""
+
+import asyncio
+import contextlib
+import importlib.util
+import json
+import os
+import sys
+from typing import Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.base.system.trusted_authorities import requests_variables
+from orchestra.base.url_logins import with_login_for_latin1
+from orchestra.features.diagnosis.control.notifications.failures import Failure, describe_error
+from orchestra.features.diagnosis.control.notifications.messages import Message
+
+_MESSAGE_SECONDS: Final = 60
+_HEARTBEAT_SECONDS: Final = 15
+
+
+async def send_message(url: str, message: Message | None) -> Failure | None:
+    """Without a message, this only checks the URL."""
+    if importlib.util.find_spec("apprise") is None:
+        return Failure("the leading master lacks the Python library apprise")
+    try:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-m", f"{__package__}.apprise_process"),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            # A traceback could quote the URL.
+            stderr=asyncio.subprocess.DEVNULL,
+            env=os.environ | requests_variables(),
+        )
+    except OSError as error:
+        return Failure(f"the leading master cannot start a process: {error.strerror}")
+    assert process.stdin is not None
+    assert process.stdout is not None
+    try:
+        process.stdin.write(json.dumps([url, message]).encode() + b"\n")
+        async with asyncio.timeout(_MESSAGE_SECONDS):
+            output = await process.stdout.read()
+            await process.wait()
+        failure = json.loads(output)
+    except TimeoutError as error:
+        return Failure(describe_error(error))
+    except ValueError:
+        return Failure(f"the sending process has ended with the code {process.returncode}")
+    finally:
+        process.stdin.close()
+        with contextlib.suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+    return None if failure is None else Failure(*failure)
+
+
+async def send_heartbeat(url: str) -> Failure | None:
+    await import_in_thread("aiohttp.client")
+    from aiohttp.client import ClientError, ClientSession, InvalidUrlClientError
+
+    try:
+        async with (
+            asyncio.timeout(_HEARTBEAT_SECONDS),
+            ClientSession(trust_env=True) as session,
+            session.get(with_login_for_latin1(url)) as response,
+        ):
+            return None if response.ok else Failure(f"it answers with the HTTP status {response.status}")
+    except (ClientError, OSError, ValueError) as error:
+        if type(error) is InvalidUrlClientError:
+            return Failure("the URL is malformed", is_invalid=True)
+        return Failure(describe_error(error))

@@ -1,0 +1,198 @@
+"""Runs the destinations' channels on the leader, surveys the problems for them, and stores their state.
+
+Sending does not wait for the store, because a full disk is one of the things to report. So a message is
+repeated if its leader dies before it has recorded the delivery.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Final
+
+from orchestra.aio.supervisor import Supervisor
+from orchestra.aio.time_slicing import yield_if_due
+from orchestra.apiserver import ObjectStore
+from orchestra.base.errors import ApiError
+from orchestra.base.log import get_logger
+from orchestra.base.units import NS_PER_SECOND
+from orchestra.features.diagnosis.control.notifications.channel import Channel
+from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState, decode_state
+from orchestra.features.diagnosis.control.notifications.survey import take_survey
+from orchestra.features.diagnosis.control.notifications.tracker import ProblemKey
+from orchestra.features.diagnosis.control.publisher import OverviewPublisher
+from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.features.diagnosis.model import notifications as settings
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.kinds import CONFIG_MAP
+from orchestra.pb import core
+from orchestra.pb import insight_v1_pb2 as pb
+from orchestra.store.mvcc.keyindex import prefix_end
+from orchestra.store.mvcc.model import DeleteRange, Put, Range
+
+log = get_logger("notifications")
+
+# The name of the destination's Secret follows.
+_KEY_PREFIX: Final = b"/orchestra/notifications/"
+_SAVE_RETRY_SECONDS: Final = 10
+
+
+class Notifier:
+    """`secrets` are the destinations' Secrets by name, and `changed` is set when they change."""
+
+    def __init__(
+        self,
+        objects: ObjectStore,
+        publisher: OverviewPublisher,
+        secrets: Mapping[str, core.Secret],
+        changed: asyncio.Event,
+    ) -> None:
+        self._objects = objects
+        self._publisher = publisher
+        self._secrets = secrets
+        self._changed = changed
+        # All four are by the Secret's name. A Secret has either a channel or a reason for its refusal.
+        self._channels: dict[str, Channel] = {}
+        self._refusals: dict[str, str] = {}
+        self._states: dict[str, ChannelState] = {}
+        self._stored_versions: dict[str, object] = {}
+        self._unsaved = asyncio.Event()
+
+    def _now(self) -> int:
+        return self._objects.clock.wall_ns() // NS_PER_SECOND
+
+    async def run(self) -> None:
+        await self._load()
+        async with Supervisor("notifications", rng=self._objects.rng) as tasks:
+            tasks.start("saving", self._keep_saved)
+            loop = asyncio.get_running_loop()
+            surveyed_at = loop.time()
+            while True:
+                self._changed.clear()
+                self._update_channels(tasks)
+                self._publisher.destination_findings = list(self._findings())
+                interval = min((each.timing.interval for each in self._channels.values()), default=None)
+                if interval is not None:
+                    # A stall of this master says nothing about how long a problem has lasted.
+                    elapsed = min(loop.time() - surveyed_at, 2 * interval)
+                    surveyed_at = loop.time()
+                    await self._survey(elapsed)
+                self._unsaved.set()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(interval):
+                        await self._changed.wait()
+
+    def _update_channels(self, tasks: Supervisor) -> None:
+        wanted: dict[str, settings.Destination] = {}
+        self._refusals = {}
+        for name, secret in sorted(self._secrets.items()):
+            if len(wanted) == settings.DESTINATIONS_MAX:
+                self._refusals[name] = f"a cluster has at most {settings.DESTINATIONS_MAX} destinations"
+                continue
+            try:
+                wanted[name] = settings.read_destination(secret.data)
+            except ValueError as error:
+                self._refusals[name] = str(error)
+        self._states = {name: self._states.get(name) or ChannelState() for name in self._secrets}
+        for name, channel in list(self._channels.items()):
+            if wanted.get(name) != channel.destination:
+                tasks.cancel(f"{name}/{channel.number}")
+                del self._channels[name]
+        for name in wanted.keys() - self._channels.keys():
+            channel = Channel(
+                name,
+                wanted[name],
+                self._states[name],
+                self._objects.clock,
+                self._unsaved.set,
+                self._is_deleted,
+            )
+            self._channels[name] = channel
+            # The task of the channel that it replaces has not ended yet, and keeps its name.
+            tasks.start(f"{name}/{channel.number}", channel.run)
+
+    def _is_deleted(self, subject: ObjectName) -> bool:
+        kind = subject.workload
+        return kind is not None and self._publisher.index.find(kind, subject.namespace, subject.name) is None
+
+    async def _survey(self, elapsed: float) -> None:
+        receivers = {name: it for name, it in self._channels.items() if not it.destination.is_heartbeat}
+        if receivers:
+            now = self._now()
+            config_map = self._publisher.index.find(CONFIG_MAP, settings.NAMESPACE, settings.MUTES_CONFIG_MAP)
+            mutes = [] if config_map is None else settings.read_mutes(config_map.data, now)
+            survey = await take_survey(self._publisher, mutes)
+            for name, channel in receivers.items():
+                await yield_if_due()
+                # By the time that a destination could hear of its own failure, that is over.
+                own_failure = ProblemKey("", _problem_id(name))
+                reports = {key: each for key, each in survey.reports.items() if key != own_failure}
+                may_last = partial(survey.may_last, steady_seconds=channel.timing.steady)
+                channel.state.tracker.observe(
+                    reports, may_last, mutes, channel.timing, now=now, elapsed=elapsed
+                )
+        for channel in self._channels.values():
+            channel.surveyed.set()
+
+    def statuses(self) -> Iterator[pb.Destination]:
+        for name, why in self._refusals.items():
+            yield pb.Destination(secret=name, failure=why, is_invalid=True)
+        for name, channel in self._channels.items():
+            yield pb.Destination(
+                secret=name,
+                service=channel.destination.service,
+                after_seconds=channel.destination.after_seconds,
+                test=channel.destination.test if channel.has_attempted else channel.state.tested,
+                failure=channel.state.failure,
+                failing_since=channel.state.failing_since,
+                is_invalid=channel.is_invalid,
+                waiting=channel.state.tracker.waiting,
+            )
+
+    def _findings(self) -> Iterator[Finding]:
+        for each in self.statuses():
+            has_lasted = self._now() >= each.failing_since + each.after_seconds
+            if each.failure and (each.is_invalid or has_lasted):
+                name = each.secret.removeprefix(settings.SECRET_PREFIX)
+                yield Finding(
+                    f'the notification destination "{name}" does not work: {each.failure}',
+                    f"check its URL and the leading master's network, and run `orchestra notify test {name}`",
+                    is_fatal=False,
+                    id=_problem_id(each.secret),
+                )
+
+    async def _load(self) -> None:
+        for kv in (await self._objects.guarded_store.range(Range(_KEY_PREFIX, prefix_end(_KEY_PREFIX)))).kvs:
+            name = kv.key.removeprefix(_KEY_PREFIX).decode()
+            try:
+                self._states[name] = decode_state(kv.value)
+                self._stored_versions[name] = self._states[name].version()
+            except ValueError as error:
+                log.warning("cannot read what was sent, so it is sent again", destination=name, why=error)
+                self._stored_versions[name] = None
+
+    async def _keep_saved(self) -> None:
+        while True:
+            await self._unsaved.wait()
+            self._unsaved.clear()
+            try:
+                for name in self._states.keys() | self._stored_versions.keys():
+                    await self._save(name)
+            except ApiError as error:
+                log.warning("cannot record what was sent", why=error)
+                await asyncio.sleep(_SAVE_RETRY_SECONDS)
+                self._unsaved.set()
+
+    async def _save(self, name: str) -> None:
+        store = self._objects.guarded_store
+        key = _KEY_PREFIX + name.encode()
+        if (state := self._states.get(name)) is None:
+            await store.commit((), [DeleteRange(key)])
+            self._stored_versions.pop(name, None)
+        elif (version := state.version()) != self._stored_versions.get(name):
+            await store.commit((), [Put(key, state.encode())])
+            self._stored_versions[name] = version
+
+
+def _problem_id(secret: str) -> str:
+    return f"notification/{secret.removeprefix(settings.SECRET_PREFIX)}"

@@ -1,0 +1,44 @@
+"""The health check for the TLS certificates of Ingresses and Gateways.
+
+Orchestra can issue these itself, as cert-manager does, and writes their status into an annotation of the
+Ingress or Gateway. This module turns that status into a finding.
+"""
+
+from orchestra.features.ingress.model.https import CertificateStatus
+from orchestra.objects.findings.finding import Finding
+from orchestra.objects.kinds import ApiObject, kind_of
+from orchestra.objects.printers.ages import human_duration
+
+_WARNING_SECONDS = 14 * 86400
+
+
+def expiry_warning(begins: int, expires: int, now: int) -> str:
+    """Returns "expires in 3d" or "has expired" for a certificate whose renewal is overdue, or else ""."""
+    # Certificates are normally renewed when a third of their lifetime is left. Warn only in the last
+    # fifth, or a short-lived certificate would be reported before its renewal is due.
+    if expires - now >= min(_WARNING_SECONDS, (expires - begins) // 5):
+        return ""
+    return f"expires in {human_duration(expires - now)}" if expires > now else "has expired"
+
+
+def certificate_finding(obj: ApiObject, status: CertificateStatus, now: int) -> Finding | None:
+    """Returns a finding if the certificate of an Ingress or a Gateway has a problem or expires soon.
+
+    `now` is a Unix time in seconds. So are `status.begins` and `status.expires`, the certificate's notBefore
+    and notAfter, which are 0 if there is no certificate.
+    """
+    metadata = obj.metadata
+    subject = f"the certificate of {kind_of(obj).kind.lower()} {metadata.namespace}/{metadata.name}"
+    remedy = f"see `orchestra certificate list -n {metadata.namespace}`"
+    if status.expires and not status.issuer:
+        # The Secret has a certificate that Orchestra has not issued.
+        remedy = f'renew the Secret "{status.secret}", or delete it so that Orchestra makes one'
+    when = expiry_warning(status.begins, status.expires, now)
+    if status.expires and when:
+        why = f": {status.problem}" if status.problem else ""
+        return Finding(f"{subject} {when}{why}", remedy, is_fatal=False)
+    return (
+        Finding(f"{subject} has a problem: {status.problem}", remedy, is_fatal=False)
+        if status.problem
+        else None
+    )

@@ -1,0 +1,66 @@
+"""The gRPC service Drains. A follower forwards each call to the leader, with the caller's identity."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Final
+
+from orchestra.aio.rpc.contract import Context
+from orchestra.api.requests.forwarding import Forwarding
+from orchestra.base.errors import BadRequest, Forbidden
+from orchestra.pb import core
+from orchestra.pb import drains_v1_pb2 as pb
+from orchestra.security.access.calls import CALLER
+from orchestra.security.auth.model import Attributes
+
+if TYPE_CHECKING:
+    from orchestra.features.maintenance.control.drains import Drainer
+
+DRAINS: Final = pb.DESCRIPTOR.services_by_name["Drains"]
+# Far more than the state of a node with a thousand pods needs.
+_JSON_BYTES_MAX: Final = 512 << 10
+
+
+class DrainsService:
+    def __init__(self, forwarding: Forwarding) -> None:
+        self._forwarding = forwarding
+        self._create_drainer: Callable[[], Awaitable[Drainer]] | None = None
+
+    async def lead(self, create_drainer: "Callable[[], Awaitable[Drainer]]") -> None:
+        """Answers calls on this master, until it is cancelled."""
+        self._create_drainer = create_drainer
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self._create_drainer = None
+
+    async def Step(self, request: pb.DrainRequest, context: Context | None) -> pb.DrainProgress:
+        caller = CALLER.get()
+        await caller.require(Attributes("get", "", "nodes", "", request.node))
+        await caller.require(Attributes("list", "", "pods"))
+
+        async def authorize(pod: core.Pod) -> None:
+            verb, subresource = ("delete", "") if request.disable_eviction else ("create", "eviction")
+            metadata = pod.metadata
+            await caller.require(
+                Attributes(verb, "", "pods", metadata.namespace, metadata.name, subresource=subresource)
+            )
+
+        if self._create_drainer is not None:
+            return await (await self._create_drainer()).step(request, authorize)
+        if caller.is_constrained:
+            raise Forbidden("only the leader can keep the limits of this impersonation: ask it directly")
+        return pb.DrainProgress.FromString(await self._forwarding.unary(DRAINS, "Step", request, context))
+
+    async def step_as_json(self, body: bytes) -> bytes:
+        """Like `Step`, with both messages in protobuf's JSON form."""
+        from google.protobuf import json_format
+
+        # Nothing is parsed for a caller without rights.
+        await CALLER.get().require(Attributes("list", "", "pods"))
+        if len(body) > _JSON_BYTES_MAX:
+            raise BadRequest("the request is too large")
+        try:
+            request = json_format.Parse(body, pb.DrainRequest())
+        except (json_format.ParseError, UnicodeError) as error:
+            raise BadRequest(f"the request is not valid: {str(error)[:200]}") from None
+        return json_format.MessageToJson(await self.Step(request, None), indent=None).encode()

@@ -1,0 +1,34 @@
+"""The public part of the cluster's sign-in settings, from which clients such as kubelogin are configured.
+
+It is served at `/openid/v1/sign-in`, without credentials.
+"""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from orchestra.aio.loading import import_in_thread
+from orchestra.aio.rpc.web import HttpResponse, json_reply
+from orchestra.base.errors import NotFound, Unavailable
+from orchestra.security.access.filters.gate import Gate
+
+# How long a request waits for the provider's discovery document, from which the default scopes are chosen.
+_DISCOVERY_SECONDS: Final = 3.0
+
+
+async def public_settings(gate: Gate) -> HttpResponse:
+    """Answers with the issuer, the client ID and the scopes with which users sign in. Raises: ApiError."""
+    provider = await gate.sign_in.default_provider()
+    if provider is None:
+        raise NotFound("this cluster has no sign-in: see `orchestra sign-in enable`")
+    await import_in_thread("orchestra.features.sign_in.oidc.steps")
+    from orchestra.features.sign_in.oidc.steps import scopes_of
+
+    discovery = None
+    # If the provider is down, the answer has the scopes that every provider supports.
+    with contextlib.suppress(Unavailable, TimeoutError):
+        discovery = await asyncio.wait_for(provider.discovery(), _DISCOVERY_SECONDS)
+    settings = provider.settings
+    return json_reply(
+        {"issuer": settings.issuer, "clientID": settings.client_id, "scopes": scopes_of(settings, discovery)}
+    )
