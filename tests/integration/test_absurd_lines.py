@@ -91,7 +91,7 @@ def commands(verb: str) -> Iterator[Command]:
         for sub in command.commands:
             yield from inside(sub)
 
-    for command in importlib.import_module(f"orchestra.cli.{main.VERBS[verb][0]}").COMMANDS:
+    for command in importlib.import_module(f"orchestra.{main.VERBS[verb][0]}").COMMANDS:
         if command.name == verb:
             yield from inside(command)
 

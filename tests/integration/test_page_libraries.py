@@ -120,7 +120,7 @@ async def test_a_silent_registry_is_given_up(registry, tmp_path, monkeypatch):
 
 async def test_a_master_without_the_libraries_says_so_until_they_are_there(tmp_path):
     package = Path(orchestra.__file__).parent
-    vendor = "api/rest/dashboard/page/vendor"
+    vendor = "features/dashboard/page/vendor"
     shutil.copytree(package, tmp_path / "orchestra")
     (tmp_path / "orchestra" / vendor).rename(tmp_path / "vendor")
     address = f"127.0.0.1:{free_ports(1)[0]}"

@@ -47,7 +47,7 @@ class ServedByProxy(NamedTuple):
 
 
 class RouteName(NamedTuple):
-    """What a route's host name means to one DNS client. `features/vpn/route_names.py` decides whether that applies."""
+    """What a route's host name means to one DNS client. The VPN decides whether that applies."""
 
     # The packed addresses at which the client reaches the proxy. Without any, it gets the usual answer.
     addresses: tuple[bytes, ...] = ()

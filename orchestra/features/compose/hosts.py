@@ -5,7 +5,8 @@ which volume of the Compose file each one holds, and the ConfigMap that says whe
 Compose file alone does not determine them. So before a cluster is deleted, `read_data_objects` fetches them.
 They are saved with each host's volumes, and created in the next cluster.
 
-The package `orchestra.features.compose` is imported lazily, because most commands of `orchestra fleet` do not need it.
+The package `orchestra.features.compose` is imported lazily, because most commands of `orchestra fleet` do not
+need it.
 """
 
 from collections.abc import Callable, Iterable, Sequence

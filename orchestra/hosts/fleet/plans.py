@@ -37,7 +37,7 @@ Settings = Mapping[str, object]
 
 
 class Place(NamedTuple):
-    """How a host is connected to the others, as `features/mesh/hosts/topology.py` has found. The default is one LAN."""
+    """How a host is connected to the others. The default is one LAN."""
 
     # Hosts with the same number reach each other without NAT.
     site: int = 0

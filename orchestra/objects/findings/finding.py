@@ -4,7 +4,8 @@ import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-# The type of the Secrets that `features/diagnosis/model/notifications.py` parses. A master loads that module only if there is one.
+# The type of the Secrets that `features/diagnosis/model/notifications.py` parses. A master loads that module
+# only if there is one.
 NOTIFICATION_SECRET_TYPE = "orchestra.dev/notification"
 _NAMES_MAX = 4
 

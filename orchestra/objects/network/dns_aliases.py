@@ -12,7 +12,8 @@ from orchestra.pb import core
 
 # On a Service: its aliases, separated by commas.
 DNS_ALIASES: Final = "orchestra.dev/dns-aliases"
-# On the headless Service of a Compose service: the names for Compose pods. See `features/compose/networks/names.py`.
+# On the headless Service of a Compose service: the names for Compose pods. See
+# `features/compose/networks/names.py`.
 COMPOSE_NAMES: Final = "orchestra.dev/compose-names"
 ALIASES_MAX: Final = 64
 # This leaves room for `.NAMESPACE.svc.cluster.local` within the 253 characters of a DNS name.

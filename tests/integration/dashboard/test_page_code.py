@@ -43,7 +43,7 @@ def test_the_fetched_modules_are_those_that_the_page_imports():
 
 def test_the_wheel_takes_every_file_that_is_served_and_each_licence():
     settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    patterns = settings["package-data"]["orchestra.features.dashboard.api"]
+    patterns = settings["package-data"]["orchestra.features.dashboard"]
     licences = {f"vendor/{package}/LICENSE" for package in FILES}
     assert {path for each in patterns for path in PAGE_FOLDER.parent.glob(each)} == {
         PAGE_FOLDER / name for name in file_names() | licences

@@ -148,7 +148,7 @@ async def test_help_names_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def test_every_verb_is_in_its_module() -> None:
     for verb, (module, _, _) in VERBS.items():
-        commands = importlib.import_module(f"orchestra.cli.{module}").COMMANDS
+        commands = importlib.import_module(f"orchestra.{module}").COMMANDS
         assert verb in [command.name for command in commands]
 
 

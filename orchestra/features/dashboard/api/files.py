@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.web import Headers
 
 # The dashboard's HTML, JavaScript, CSS and images.
-PAGE_FOLDER: Final = Path(__file__).with_name("page")
+PAGE_FOLDER: Final = Path(__file__).parents[1] / "page"
 _MEDIA_TYPES: Final = {
     ".html": "text/html; charset=utf-8",
     ".js": "text/javascript; charset=utf-8",

@@ -1,7 +1,7 @@
 """Dashboard sessions of users who have signed in through the cluster's OpenID Connect provider.
 
-Such a session is one of `security/access/authn/browser_sessions.py`, but expires CONFIRMED_SECONDS after the provider has last
-confirmed its user.
+Such a session is one of `security/access/authn/browser_sessions.py`, but expires CONFIRMED_SECONDS after the
+provider has last confirmed its user.
 """
 
 from typing import Final

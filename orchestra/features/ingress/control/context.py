@@ -101,9 +101,9 @@ class Edge(Actor):
         )
         self.secrets = TlsSecrets(context.informers.of(SECRET))
         self.front_services = FrontServices(context, self.proxies)
-        # The next two attributes are for `features/diagnosis/control/route_checks`, which tells users why a route does not work.
-        # The controllers of Ingresses and Gateways replace their initial values.
-        # Returns (reason, message) for each problem of an Ingress, given its namespace and name.
+        # The next two attributes are for `features/diagnosis/control/route_checks`, which tells users why a
+        # route does not work. The controllers of Ingresses and Gateways replace their initial values. Returns
+        # (reason, message) for each problem of an Ingress, given its namespace and name.
         self.ingress_problems: Callable[[Key], Sequence[tuple[str, str]]] = lambda key: ()
         # The informers of the Gateway API's objects, by the name of their kind.
         self.gateway_caches: Mapping[str, Informer] = {}

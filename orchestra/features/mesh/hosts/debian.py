@@ -1,4 +1,4 @@
-"""Describes how `hosts/debian/programs.py` packs Debian's wireguard-go, for nodes whose kernel has no WireGuard."""
+"""Describes how Debian's wireguard-go is packed, for nodes whose kernel has no WireGuard."""
 
 from typing import Final
 

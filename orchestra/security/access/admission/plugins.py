@@ -236,7 +236,7 @@ class CallerObjectLimit(_CallerPlugin):
 
 
 class RecordedDeployers(_CallerPlugin):
-    """Records who has written a pod or a pod template that has Docker's socket. See `features/compose/api/deployers.py`."""
+    """Records who has written a pod or a pod template that has Docker's socket."""
 
     def wants(self, kind: Kind, operation: Operation, subresource: str) -> bool:
         # A pod's status and its binding can change its annotations too.

@@ -1,8 +1,8 @@
 """Compiles templates, the texts of routing rules that contain request variables, into HAProxy's syntax.
 
-`orchestra.features.ingress.model.route_templates` defines templates and their variables. A backend stores each
-variable that it uses before it changes the request, so that the value is the client's, and is still available
-for the response's headers.
+`orchestra.features.ingress.model.route_templates` defines templates and their variables. A backend stores
+each variable that it uses before it changes the request, so that the value is the client's, and is still
+available for the response's headers.
 """
 
 from collections.abc import Mapping

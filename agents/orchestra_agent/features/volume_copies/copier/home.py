@@ -16,7 +16,7 @@ folder's files are cached, and let a transfer skip the blocks that the receiver 
     trash           a folder that is being deleted
     hashes/INODE    a folder's cached block hashes, named by its inode so that they survive renames
                     `INODE-excludes` has the patterns that a folder from a backup lacks, until its install
-    backup          the work folder of a backup (see `features/backups/copier/restic.py`); it is removed with `data`
+    backup          the work folder of a backup; it is removed with `data`
     recovery        the work folder of a restore, which `unfinished_restores.py` removes if it is abandoned
     installed       a file with the id of the last task that has replaced `data`
 """

@@ -16,8 +16,8 @@ folder" has the live data that pods mount. The verbs are:
     CHECK           fail if the data folder is missing
     LOOK            report whether the data folder exists
 
-Two more verbs are for mirrored volumes (see `drbd_volumes.py`). INSTALL_MIRRORED is their INSTALL, and MEASURE
-reports how large one must be for the files in the data folder.
+Two more verbs are for mirrored volumes (see `drbd_volumes.py`). INSTALL_MIRRORED is their INSTALL, and
+MEASURE reports how large one must be for the files in the data folder.
 
 A transfer is received into the folder `draft`, which then becomes the command's `target`.
 

@@ -1,7 +1,7 @@
 """Builds the step that says why no node takes a pod, and which changes would help.
 
-It runs the scheduler simulation of `orchestra why` (`orchestra.features.diagnosis.control.placement`) inside the leader, on the object
-store and with the permissions of the current caller.
+It runs the scheduler simulation of `orchestra why` (`orchestra.features.diagnosis.control.placement`) inside
+the leader, on the object store and with the permissions of the current caller.
 """
 
 import asyncio

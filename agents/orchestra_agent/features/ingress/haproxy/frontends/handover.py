@@ -39,8 +39,8 @@ _BEFORE_OTHER_COOKIES: Final = escape_word(rf"{_SESSION}; \1")
 _RESTORE_SIGN_IN: Final = (
     f"http-request replace-header cookie (.*) {_BEFORE_OTHER_COOKIES} if {HAS_SESSION_COOKIE}",
     f"http-request set-header cookie {_SESSION} if {HAS_SESSION_COOKIE} !{{ req.fhdr(cookie) -m found }}",
-    # The name is TICKET_PARAMETER of `features/sign_in/model/tickets.py`, which an agent imports only on demand.
-    # The second pass accepts this question mark even within a query.
+    # The name is TICKET_PARAMETER of `features/sign_in/model/tickets.py`, which an agent imports only on
+    # demand. The second pass accepts this question mark even within a query.
     f"http-request set-pathq %[pathq]?orchestra-sign-in=%[var(txn.sign_in_ticket)] if {HAS_TICKET}",
 )
 

@@ -1,7 +1,7 @@
 """Compiles the templates of a script into HAProxy's sample expressions and log-format strings.
 
-`orchestra.features.ingress.model.route_scripts` defines the variables. An "action" here is the part of an HAProxy
-rule after `http-request` or `http-after-response`, without a condition.
+`orchestra.features.ingress.model.route_scripts` defines the variables. An "action" here is the part of an
+HAProxy rule after `http-request` or `http-after-response`, without a condition.
 """
 
 import re
