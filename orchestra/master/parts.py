@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from orchestra.aio.supervisor import Supervisor
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.base.live_settings import LiveSettings
 from orchestra.features.diagnosis.control.history.changes import ChangeRecorder
@@ -33,7 +33,7 @@ class MasterParts:
     # Dispatches the HTTP requests on the API port that are not gRPC, such as those of the REST API.
     web: HttpDispatcher
     # The gRPC server on the API port.
-    server: ApiServer
+    server: GrpcApi
     # The layer below `objects` that encrypts Secrets at rest.
     secrets: EncryptedStore
     changes: ChangeRecorder

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.prometheus import Metrics
 from orchestra.aio.rpc.web import HttpResponse
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.rest.aggregation.services import Aggregator
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.discovery import add_discovery
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 def rest_api(
     objects: ObjectStore,
-    server: ApiServer,
+    server: GrpcApi,
     gate: Gate | None,
     contact_problem: Callable[[], str] = str,
     flags: Callable[[], dict[str, str]] = dict,
@@ -100,7 +100,7 @@ def _add_sign_in(routes: Routes, gate: Gate) -> None:
     routes.add_non_resource("/openid/v1/sign-in", answer, is_public=True)
 
 
-def _add_compose(routes: Routes, objects: ObjectStore, server: ApiServer) -> None:
+def _add_compose(routes: Routes, objects: ObjectStore, server: GrpcApi) -> None:
     """Adds the paths for the dashboard's pasted Compose files. Their code is loaded at first use."""
     planner: ComposePlanner | None = None
     reader: ImageReader | None = None
@@ -128,7 +128,7 @@ def _add_compose(routes: Routes, objects: ObjectStore, server: ApiServer) -> Non
     routes.add_non_resource("/compose/v1/image", image, checks_rights=True, is_posted=True, is_stream=True)
 
 
-def _add_drains(routes: Routes, server: ApiServer) -> None:
+def _add_drains(routes: Routes, server: GrpcApi) -> None:
     """Adds the gRPC method Drains.Step as JSON, for the dashboard."""
 
     async def step(call: RestCall) -> HttpResponse:

@@ -22,7 +22,7 @@ from orchestra.api.grpc.security.administration import AccessService
 from orchestra.api.grpc.security.identity import IdentityService
 from orchestra.api.grpc.security.reviews import ReviewsService
 from orchestra.api.grpc.security.rules import rules_for
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.requests.tokens import first_token_signer
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.guarded_store import WriteBarrier
@@ -220,7 +220,7 @@ async def _assemble(
         )
         registry = _open_registry(backend, settings, stack)
         web = HttpDispatcher(backend, objects, registry, server=lambda: server, flags=live.flags)
-        server: ApiServer = ApiServer(
+        server: GrpcApi = GrpcApi(
             objects,
             info,
             leader=lambda: election.leader,
@@ -296,7 +296,7 @@ def _master_addresses(
 
 
 @contextlib.asynccontextmanager
-async def _serve_metrics(listen: str, server: ApiServer) -> AsyncIterator[None]:
+async def _serve_metrics(listen: str, server: GrpcApi) -> AsyncIterator[None]:
     """Serves /metrics if an address is given. The code is loaded only then."""
     if not listen:
         yield

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 from orchestra.aio.loading import import_in_thread
 from orchestra.aio.rpc.web import HttpHandler, HttpRequest, HttpResponse
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.features.registry.api.service import RegistryService
 from orchestra.master.backend import StoreBackend
@@ -25,7 +25,7 @@ class HttpDispatcher:
         backend: StoreBackend,
         objects: ObjectStore,
         registry: RegistryService,
-        server: Callable[[], ApiServer],
+        server: Callable[[], GrpcApi],
         flags: Callable[[], dict[str, str]],
     ) -> None:
         self._backend = backend

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from orchestra.aio.rpc.limits import SESSION_KEEPALIVE, Keepalive
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.recorder import EventRecorder
 from orchestra.base.clock import Clock, SystemClock
@@ -39,7 +39,7 @@ class Master:
     informers: Informers
     liveness: Liveness
     recorder: EventRecorder
-    server: ApiServer
+    server: GrpcApi
     port: int
     client: Client
 
@@ -64,7 +64,7 @@ async def serving(
     await objects.ensure_namespaces()
     informers, liveness = Informers(objects), Liveness()
     recorder = EventRecorder(objects, "kubelet")
-    server = ApiServer(
+    server = GrpcApi(
         objects, MasterInfo("m1"), keepalive=keepalive, node_ping_timeout_ms=node_ping_timeout_ms
     )
     server.serve_agents(AgentHub(objects, informers, liveness, recorder, master="m1", lease_ms=lease_ms))

@@ -14,7 +14,7 @@ from orchestra.aio.rpc.contract import CallError, Code
 from orchestra.aio.rpc.metadata import FORWARDED_BY
 from orchestra.aio.rpc.services import stub
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.requests.leader_service import LeaderService
 from orchestra.apiserver import ObjectStore
 from orchestra.apiserver.recorder import EventRecorder
@@ -60,7 +60,7 @@ class Master:
         self.liveness = Liveness()
         self.address = ""
         self.told: list[str] = []
-        self.server = ApiServer(
+        self.server = GrpcApi(
             objects, MasterInfo(name), leader=lambda: contest.leader, leader_changed=contest.changed
         )
         self._tasks: list[asyncio.Task[None]] = []

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.base.clock import SystemClock
 from orchestra.base.errors import Unavailable
@@ -38,7 +38,7 @@ class Member:
         self.machine = KvStateMachine()
         self.store = LocalStore(self.machine, self)
         self.objects = ObjectStore(self.store, clock=SystemClock())
-        self.server = ApiServer(self.objects, MasterInfo(name))
+        self.server = GrpcApi(self.objects, MasterInfo(name))
         self.caught_up = asyncio.Event()
         self.asked = asyncio.Event()
         self.address = ""

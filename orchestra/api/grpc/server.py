@@ -63,7 +63,7 @@ def _no_leader() -> Leader | None:
     return None
 
 
-class ApiServer:
+class GrpcApi:
     """The gRPC server on a master's API port, with its services.
 
     It runs as long as the process does. `serve_agents` and `stop_agents` follow the master's leadership.

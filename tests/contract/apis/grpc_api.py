@@ -7,7 +7,7 @@ import pytest
 
 from orchestra.aio.rpc.engine import ENGINE_VARIABLE, HTTP2
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.client import Client, Credentials
 from tests.contract.apis.memory_sockets import unix_sockets_in_memory
@@ -22,7 +22,7 @@ async def grpc_api(objects: ObjectStore) -> AsyncIterator[ObjectApi]:
     with unix_sockets_in_memory(), pytest.MonkeyPatch.context() as environment:
         # The other engine, grpcio, opens its sockets without the event loop.
         environment.setenv(ENGINE_VARIABLE, HTTP2)
-        server = ApiServer(objects, MasterInfo("m1"))
+        server = GrpcApi(objects, MasterInfo("m1"))
         await server.start(_ADDRESS)
         try:
             async with Client(_ADDRESS, credentials=Credentials()) as client:

@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.grpc.security.rules import rules_for
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.rest.calls import RestCall
 from orchestra.api.rest.routes import Routes
 from orchestra.features.backups.api.ledger import BACKUP_LEDGER, RECOVERY
@@ -23,7 +23,7 @@ from orchestra.security.access.calls import CALLER
 _Request = TypeVar("_Request", bound=Message)
 
 
-def add_backups(routes: Routes, server: ApiServer) -> None:
+def add_backups(routes: Routes, server: GrpcApi) -> None:
     """Adds the paths, each of which needs the rights of its gRPC method."""
     rules = rules_for(routes.kinds)
 

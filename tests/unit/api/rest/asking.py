@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from orchestra.aio.rpc.contract import RequestOrigin
 from orchestra.aio.rpc.web import HttpRequest
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.apiserver import ObjectStore
 from orchestra.master.routes import rest_api
 
@@ -61,7 +61,7 @@ class Rest:
 
     def __init__(self, objects: ObjectStore, problem=str) -> None:
         self.objects = objects
-        self.api = rest_api(objects, ApiServer(objects, MasterInfo("m1")), None, problem)
+        self.api = rest_api(objects, GrpcApi(objects, MasterInfo("m1")), None, problem)
 
     async def _run(self, exchange: Exchange) -> None:
         try:

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from orchestra.api.grpc.cluster_info import MasterInfo
-from orchestra.api.grpc.server import ApiServer
+from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.grpc.streams import StreamsService
 from orchestra.apiserver import ObjectStore, WriteOptions, authors
 from orchestra.apiserver.encoding import with_expanded_fields
@@ -362,7 +362,7 @@ async def test_a_stream_of_the_grpc_api_is_a_connect(objects, servers):
     async def inputs():
         yield streams.StreamInput(open=asked).SerializeToString()
 
-    service = StreamsService(objects, ApiServer(objects, MasterInfo("m1")).pod_streams)
+    service = StreamsService(objects, GrpcApi(objects, MasterInfo("m1")).pod_streams)
     objects.remote.transport = servers
     with pytest.raises(Forbidden, match="denied the request"):
         await anext(service.Open(inputs(), WebContext(Exchange("POST", "/", b"", {}))))
