@@ -17,8 +17,8 @@ from orchestra.store.kv.etcd_access import OPEN_ACCESS, EtcdAccess
 
 if TYPE_CHECKING:
     from orchestra.features.node_autoscaler.shapes import NodeShape
-    from orchestra.features.sign_in.oidc.settings import AuthenticationSettings
     from orchestra.objects.nodes.maintenance_windows import Window
+    from orchestra.security.access.oidc.settings import AuthenticationSettings
 
 # The interval of progress notifications on an idle watch of the etcd API. It is etcd's default.
 PROGRESS_SECONDS = 600.0

@@ -42,7 +42,7 @@ async def start_member_actors(parts: MasterParts) -> None:
         for address, election in (await listen_on_virtual_ips(parts)).items():
             start(f"virtual-ip/{address}", election.run)
     if settings.authentication and settings.authentication.path:
-        from orchestra.features.sign_in.control.authentication_file import follow_authentication_file
+        from orchestra.master.authentication_file import follow_authentication_file
 
         follow = partial(follow_authentication_file, settings.authentication.path, parts.live)
         start("authentication-config", follow)

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
 from orchestra.objects.codec.suggestions import nearest
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.kinds import ApiObject
+from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
 from orchestra.objects.own_names.catalog import WORKLOADS, Entry, catalog, entry_of
 from orchestra.objects.own_names.usages import Usage, pod_in, remove, usages_in
 from orchestra.objects.validation.violations import format_value

@@ -11,8 +11,8 @@ from orchestra.base.errors import Forbidden, NotFound, Unauthorized, Unavailable
 from orchestra.base.versions import REPORTED_VERSION
 from orchestra.client import Credentials
 from orchestra.control.controllers.plans.ownership import plan_ownership
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.kinds import NODE, SECRET
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.nodes import CONTROL_PLANE_LABEL
 from orchestra.objects.pods.static_pods import HASH
 from orchestra.pb import agent_v1_pb2 as agent

@@ -8,7 +8,7 @@ from orchestra.base.errors import UsageError
 from orchestra.cli.daemons.flag_sources import FlagSources, check_values
 from orchestra.cli.daemons.master_flags import FLAGS, settings_of
 from orchestra.cli.flags import GLOBAL_FLAGS, parse
-from orchestra.features.sign_in.oidc.settings import ClaimSource, Rule
+from orchestra.security.access.oidc.settings import ClaimSource, Rule
 
 ISSUER = "https://id.example.com"
 REQUIRED = f"--oidc-issuer-url={ISSUER} --oidc-client-id=a"

@@ -5,8 +5,8 @@ from urllib.parse import parse_qsl, urlsplit
 import pytest
 
 from orchestra.base.errors import Unauthorized
-from orchestra.features.sign_in.oidc import flows
-from orchestra.features.sign_in.oidc.steps import Step
+from orchestra.features.sign_in.control import flows
+from orchestra.features.sign_in.control.steps import Step
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.identity_provider import CLIENT_ID
 

@@ -12,12 +12,13 @@ from orchestra.client import Credentials
 from orchestra.client.logins import Login, save_login
 from orchestra.features.registry.commands.masters_images import masters_registry
 from orchestra.features.sign_in.api import service as sign_in
-from orchestra.features.sign_in.oidc import fetching, flows
-from orchestra.features.sign_in.oidc.fetching import ProviderError
+from orchestra.features.sign_in.control import flows
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import streams_v1_pb2 as streams
 from orchestra.security.access.calls import CALLER_ADDRESS
+from orchestra.security.access.oidc import fetching
+from orchestra.security.access.oidc.fetching import ProviderError
 from orchestra.security.auth.limits import CallerLimits
 from tests.manual_clock import ManualClock
 from tests.waiting import until

@@ -7,8 +7,8 @@ import aiohttp
 import pytest
 
 from orchestra.base.errors import NotFound, PreconditionFailed, Unauthorized
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.kinds import SECRET
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, read_session_keys
 from tests.integration.access.secure_master import secure_master
 from tests.integration.sign_in.test_login import tokens_of
 from tests.integration.sign_in.test_provider_sessions import CALLBACK, Visitor

@@ -11,9 +11,9 @@ from orchestra.aio.prometheus import Metrics
 from orchestra.base.errors import Forbidden, Unauthorized
 from orchestra.client import Credentials
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, URL_ANNOTATION
-from orchestra.features.sign_in.oidc.provider import FETCH_INTERVAL_SECONDS, KEYS_FRESH_SECONDS
 from orchestra.objects.kinds import CONFIG_MAP
 from orchestra.pb.trust_v1_pb2 import SignInSetting
+from orchestra.security.access.oidc.provider import FETCH_INTERVAL_SECONDS, KEYS_FRESH_SECONDS
 from tests.integration.access.secure_master import files_with, secure_master, typed
 from tests.integration.clusters import PATIENT, cluster_of, patient_client
 from tests.integration.sign_in.identity_provider import CLIENT_ID, CLIENT_SECRET, new_key

@@ -9,9 +9,9 @@ import aiohttp
 import pytest
 
 from orchestra.base.errors import UsageError
-from orchestra.features.sign_in.oidc.configuration import with_file_content
-from orchestra.features.sign_in.oidc.settings import AuthenticationSettings
 from orchestra.hosts.local.addresses import free_ports
+from orchestra.security.access.oidc.configuration import with_file_content
+from orchestra.security.access.oidc.settings import AuthenticationSettings
 from tests.integration.access.secure_master import secure_master
 from tests.integration.kubernetes.kubectl import Kubectl
 from tests.integration.kubernetes.real_kubernetes import Programs

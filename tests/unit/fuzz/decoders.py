@@ -28,8 +28,6 @@ from orchestra.features.mesh.control import placement
 from orchestra.features.mesh.control.members import endpoints_of
 from orchestra.features.mesh.model.invitations import parse_invitation, parse_request
 from orchestra.features.sign_in.model import tickets
-from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
-from orchestra.features.sign_in.model.session_keys import SessionKeys
 from orchestra.linux import arp_ndp
 from orchestra.objects.certificate_requests import (
     check_pod_chain,
@@ -45,6 +43,8 @@ from orchestra.objects.kinds import DEPLOYMENT, KINDS
 from orchestra.objects.manifests import load_documents
 from orchestra.objects.network import sites
 from orchestra.objects.network.ranges import ranges_of
+from orchestra.objects.network.session_keys import SessionKeys
+from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL, CannotProtect, read_sign_in
 from orchestra.objects.selectors import parse_label_selector
 from orchestra.objects.syntax.yaml_writer import yaml_text
 from orchestra.pb import etcd_rpc_pb2 as etcd

@@ -11,8 +11,8 @@ from orchestra.features.diagnosis.control.notifications.tracker import (
     Severity,
     Tracker,
 )
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model.notifications import mutes_data, read_destination, read_mutes
+from orchestra.objects.workloads.applications import ObjectName
 
 _INCIDENT = Incident(
     Report(Severity.PROBLEM, "a", "b", ObjectName("a", "b", "Job")), 1, confirmed=Severity.PROBLEM

@@ -11,13 +11,13 @@ from joserfc.jwk import ECKey, RSAKey
 from orchestra.aio.http1 import RequestHead
 from orchestra.base.errors import Unauthorized, UsageError
 from orchestra.features.sign_in.commands.flows import redirect_query
-from orchestra.features.sign_in.oidc import signatures, user_info
-from orchestra.features.sign_in.oidc.claims import ClaimMapper
-from orchestra.features.sign_in.oidc.configuration import with_file_content
-from orchestra.features.sign_in.oidc.discovery import parse_discovery
-from orchestra.features.sign_in.oidc.fetching import ProviderError, json_object
-from orchestra.features.sign_in.oidc.settings import ALGORITHMS, AuthenticationSettings
 from orchestra.objects.cel import CostBudget, OutOfBudget
+from orchestra.security.access.oidc import signatures, user_info
+from orchestra.security.access.oidc.claims import ClaimMapper
+from orchestra.security.access.oidc.configuration import with_file_content
+from orchestra.security.access.oidc.discovery import parse_discovery
+from orchestra.security.access.oidc.fetching import ProviderError, json_object
+from orchestra.security.access.oidc.settings import ALGORITHMS, AuthenticationSettings
 
 _FILE = b"""
 apiVersion: apiserver.config.k8s.io/v1

@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Collection
 from orchestra.api.grpc.members import Members
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
-from orchestra.features.sign_in.model.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
 from orchestra.features.vpn.control.records import VpnRecords
 from orchestra.objects.kinds import NODE, SECRET
+from orchestra.objects.network.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.nodes import is_marked_as_master
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.pb import access_v1_pb2 as pb

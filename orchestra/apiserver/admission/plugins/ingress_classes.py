@@ -116,7 +116,7 @@ class UnservedTraefikRoute(LookupPlugin["custom.CustomObject"]):
 
 def _refuse_unenforced(request: "Request[networking.Ingress]", class_name: str) -> None:
     """Refuses a protection that another controller's class would ignore. A stored one gets a warning."""
-    from orchestra.features.sign_in.model.annotations import SIGN_IN
+    from orchestra.objects.network.sign_in import SIGN_IN
 
     annotations = request.obj.metadata.annotations
     old = request.old

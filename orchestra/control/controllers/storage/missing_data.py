@@ -22,9 +22,9 @@ from orchestra.control.controllers.framework.writes import delete_options, unles
 from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, is_finished
 from orchestra.control.controllers.storage.plans import missing_data as plans
+from orchestra.control.controllers.storage.plans.data_placement import NodeData, new_nodes
 from orchestra.features.backups.model import folders
 from orchestra.features.volume_copies.control.inputs import WhyUnplaced
-from orchestra.features.volume_copies.control.plans.restore_placement import NodeData, new_nodes
 from orchestra.informers import BY_NODE, Informer, latest
 from orchestra.informers.folder_caches import FolderCaches, change_records
 from orchestra.objects import volumes

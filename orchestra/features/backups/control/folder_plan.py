@@ -6,10 +6,10 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from orchestra.base.errors import OrchestraError
+from orchestra.control.controllers.storage.plans.data_placement import NodeData
 from orchestra.features.backups.control.namespace_copy import pod_spec_of
 from orchestra.features.backups.control.stored_objects import SavedObject
 from orchestra.features.backups.model.folders import LOCATIONS_KEY, PROJECT_LABEL, is_system_path
-from orchestra.features.volume_copies.control.plans.restore_placement import NodeData
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.pods.placement import is_stranded, named_nodes, replace_lost_nodes

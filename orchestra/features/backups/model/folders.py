@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 from orchestra.features.backups.model import backup_choices
 from orchestra.features.backups.model.backup_choices import IS_EXCLUDED, Choices
-from orchestra.features.compose.project_paths import LOCATIONS_KEY, ProjectPath, project_paths
 from orchestra.objects.pods.placement import HOSTNAME_LABEL
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.pods.static_pods import MIRROR
@@ -35,6 +34,7 @@ from orchestra.objects.volumes.host_paths import (
     normalized,
 )
 from orchestra.objects.volumes.pauses import MAX_PAUSE
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ProjectPath, project_paths
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
 

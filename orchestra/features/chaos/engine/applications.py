@@ -5,13 +5,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod, parent_workload
 from orchestra.objects import kinds, volumes
 from orchestra.objects.pods.phases import FINISHED
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.pods.static_pods import mirrored_hash
 from orchestra.objects.temporary_replicas import STANDS_IN_FOR
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod, parent_workload
 from orchestra.pb import apps, core, networking, storage
 
 Workload: TypeAlias = (

@@ -14,9 +14,9 @@ from orchestra.features.compose.conversion.data.folders import ProjectFolder, Us
 from orchestra.features.compose.conversion.groups import Group
 from orchestra.features.compose.conversion.labels import DATA_LABEL, PERMANENT, dns_name
 from orchestra.features.compose.project import KeyPath
-from orchestra.features.compose.project_paths import LOCATIONS_KEY, ORIGINS_KEY
 from orchestra.objects import kinds
 from orchestra.objects.volumes import backups
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ORIGINS_KEY
 from orchestra.pb import core
 
 # Earlier releases take an unknown field in LOCATIONS_KEY for damage, so these are in ORIGINS_KEY.

@@ -20,7 +20,6 @@ from orchestra.features.ingress.commands.waiting import RouteCheck, wait_for_rou
 from orchestra.features.ingress.model import https
 from orchestra.features.ingress.model.annotations.access_logs import ROUTE_KINDS
 from orchestra.features.ingress.model.exposing import IngressRoute, routes_of
-from orchestra.features.sign_in.model.annotations import asks_for_sign_in
 from orchestra.features.sign_in.model.dashboard import (
     CALLBACK_PATH,
     DASHBOARD_KEY,
@@ -29,6 +28,7 @@ from orchestra.features.sign_in.model.dashboard import (
 )
 from orchestra.objects.kinds import INGRESS, SERVICE
 from orchestra.objects.network.ingress_classes import OWN_CLASS
+from orchestra.objects.network.sign_in import asks_for_sign_in
 from orchestra.pb import core, meta, networking
 from orchestra.security.auth.model import UNSECURED
 

@@ -11,7 +11,6 @@ from typing import Final
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.addresses import addresses_for
 from orchestra.features.diagnosis.control.cluster_index import ClusterIndex, IndexEntry, PodRow
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.informers import BY_CONTROLLER, Key
 from orchestra.objects import kinds, volumes
 from orchestra.objects.kinds import ApiObject
@@ -19,6 +18,7 @@ from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.resources import amounts_of
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.storage import storage_size_text
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.controller_revisions import hash_of, oldest_first
 from orchestra.objects.workloads.revisions import current_replica_set
 from orchestra.objects.workloads.templates import HASH_LABEL

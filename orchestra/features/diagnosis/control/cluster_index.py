@@ -21,12 +21,12 @@ from orchestra.base.clock import Clock
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.addresses import Addresses, GatewayUrlLookup, no_urls
 from orchestra.features.diagnosis.control.health import Health
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod, parent_workload
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.informers import BY_CONTROLLER, Informers, Key
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, Kind
 from orchestra.objects.pods.resources import pod_amounts
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod, parent_workload
 from orchestra.objects.workloads.controller_revisions import REVISION_LABEL
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.templates import HASH_LABEL

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final
 
-from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.objects.workloads.applications import ObjectName
 
 NAMES_COMPARED_MAX: Final = 200
 

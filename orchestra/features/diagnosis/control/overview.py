@@ -21,12 +21,12 @@ from orchestra.features.diagnosis.control import cards
 from orchestra.features.diagnosis.control.cluster_index import UNREACHABLE, EntryList
 from orchestra.features.diagnosis.control.permissions import MEMBERS, CallerPermissions
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
-from orchestra.features.diagnosis.control.refs import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.features.diagnosis.model.failed_checks import failed_check_findings
 from orchestra.objects import kinds
 from orchestra.objects.findings.finding import Finding, id_from_text
 from orchestra.objects.kinds import Kind
 from orchestra.objects.network.gateways import GROUP as GATEWAYS
+from orchestra.objects.workloads.applications import WORKLOAD_KINDS_BY_NAME, ObjectName
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes

@@ -27,12 +27,12 @@ from orchestra.features.ingress.model.exposing import (
     web_ports,
 )
 from orchestra.features.ingress.model.host_arguments import host_and_path, parse_path_prefix
-from orchestra.features.sign_in.model.annotations import SIGN_IN, CannotProtect, read_sign_in
 from orchestra.objects import intstr
 from orchestra.objects.codec.zero_values import same
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network.ingress_classes import class_of
+from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, read_sign_in
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.pb import core, meta, networking
 

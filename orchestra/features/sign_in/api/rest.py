@@ -21,8 +21,8 @@ async def public_settings(gate: Gate) -> HttpResponse:
     provider = await gate.sign_in.default_provider()
     if provider is None:
         raise NotFound("this cluster has no sign-in: see `orchestra sign-in enable`")
-    await import_in_thread("orchestra.features.sign_in.oidc.steps")
-    from orchestra.features.sign_in.oidc.steps import scopes_of
+    await import_in_thread("orchestra.features.sign_in.control.steps")
+    from orchestra.features.sign_in.control.steps import scopes_of
 
     discovery = None
     # If the provider is down, the answer has the scopes that every provider supports.

@@ -28,13 +28,9 @@ from orchestra.base.errors import (
     Unauthorized,
     Unavailable,
 )
-from orchestra.features.sign_in.oidc import flows, steps, stored
-from orchestra.features.sign_in.oidc.client import ClientRefused, GrantRefused, check_client
-from orchestra.features.sign_in.oidc.fetching import ProviderError, count_sign_in_request
-from orchestra.features.sign_in.oidc.provider import NO_SIGNING_KEY, Provider
-from orchestra.features.sign_in.oidc.settings import ClaimSource, ProviderSettings
-from orchestra.features.sign_in.oidc.steps import Step
-from orchestra.features.sign_in.oidc.validation import validate_provider
+from orchestra.features.sign_in.control import flows, steps
+from orchestra.features.sign_in.control.client import ClientRefused, GrantRefused, check_client
+from orchestra.features.sign_in.control.steps import Step
 from orchestra.objects.copying import copy_of
 from orchestra.objects.validation.violations import FieldErrors
 from orchestra.pb import access_v1_pb2 as pb
@@ -42,6 +38,11 @@ from orchestra.pb.trust_v1_pb2 import Keyring, SignInSetting, Trust
 from orchestra.security.access.authn.provider_users import ProviderLogin, StampedToken
 from orchestra.security.access.calls import CALLER_ADDRESS
 from orchestra.security.access.filters.gate import Gate
+from orchestra.security.access.oidc import stored
+from orchestra.security.access.oidc.fetching import ProviderError, count_sign_in_request
+from orchestra.security.access.oidc.provider import NO_SIGNING_KEY, Provider
+from orchestra.security.access.oidc.settings import ClaimSource, ProviderSettings
+from orchestra.security.access.oidc.validation import validate_provider
 from orchestra.security.auth.limits import CallerLimits, CallerUsage
 from orchestra.security.pki.encryption import seal, unseal
 

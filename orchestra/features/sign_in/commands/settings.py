@@ -10,13 +10,13 @@ from orchestra.base.addresses import is_loopback
 from orchestra.base.errors import Forbidden, NotFound, OrchestraError, UsageError
 from orchestra.base.system.portability import STANDARD_INPUT_PATH, open_to_read
 from orchestra.cli.command import Command
+from orchestra.cli.daemons.oidc_flags import required_claims
 from orchestra.cli.flags import Flag
 from orchestra.cli.printing.tabs import align
 from orchestra.cli.session import Session
 from orchestra.client.credentials import read_text
 from orchestra.features.sign_in.commands.checks import fetch_statuses, sign_in_findings
 from orchestra.features.sign_in.commands.flows import DEFAULT_PORTS, redirect_uri
-from orchestra.features.sign_in.commands.oidc_flags import required_claims
 from orchestra.features.sign_in.commands.pins import pin_of
 from orchestra.features.sign_in.model.dashboard import CALLBACK_PATH, DASHBOARD_KEY, dashboard_url
 from orchestra.objects.kinds import INGRESS

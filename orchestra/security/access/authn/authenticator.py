@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 from orchestra.aio.rpc.contract import Context
 from orchestra.base.errors import BadRequest, Unauthorized, Unavailable
 from orchestra.base.system.local_sockets import is_local
-from orchestra.features.sign_in.control.providers import SignIn
 from orchestra.informers import Informer
 from orchestra.objects.kinds import NODE, POD, SECRET, SERVICE_ACCOUNT
 from orchestra.pb.trust_v1_pb2 import Credential
@@ -28,6 +27,7 @@ from orchestra.security.access.authn.provider_users import (
     check_not_revoked,
     check_requester,
 )
+from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.keyring.master_keys import MasterKeys, authority_id
 from orchestra.security.auth import model, node_authorizer

@@ -18,7 +18,6 @@ from orchestra.aio.rpc.status import code_of
 from orchestra.base.errors import ApiError, TooManyRequests, Unavailable
 from orchestra.base.histogram import Histogram
 from orchestra.base.log import get_logger
-from orchestra.features.sign_in.control.providers import SignIn
 from orchestra.security.access.authn.authenticator import (
     Authenticator,
     Identity,
@@ -28,6 +27,7 @@ from orchestra.security.access.authn.authenticator import (
 from orchestra.security.access.authn.credential_cache import CredentialCache
 from orchestra.security.access.authn.impersonation import Impersonation, parse_impersonation
 from orchestra.security.access.authn.provider_users import ProviderUsers
+from orchestra.security.access.authn.sign_in import SignIn
 from orchestra.security.access.authz.authorizer import CachingAuthorizer
 from orchestra.security.access.filters.audit import AuditLog, AuditSettings
 from orchestra.security.access.filters.flow_control import FlowControl

@@ -5,9 +5,9 @@ import pytest
 from orchestra.features.diagnosis.control.addresses import addresses_for, no_urls
 from orchestra.features.diagnosis.control.exposure.ports import host_port_openings
 from orchestra.features.diagnosis.control.exposure.reach import Nodes
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.network.published_ports import HOST_IP, HOST_PORTS_CLASS
 from orchestra.objects.pods.network import HOST_NETWORK_LABEL
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from tests.unit.control.edge.leader import ingress
 

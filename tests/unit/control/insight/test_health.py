@@ -5,9 +5,9 @@ import pytest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.codec import from_json
 from orchestra.objects.pods.start_order import SERVICE_LABEL
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import apps, batch, core
 from orchestra.pb.insight_v1_pb2 import BAD, BUSY, FAILED, IDLE, LEAVING, WELL
 

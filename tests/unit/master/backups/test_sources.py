@@ -5,6 +5,7 @@ from collections import defaultdict
 import pytest
 
 from orchestra.base.errors import BadRequest, OrchestraError
+from orchestra.control.controllers.storage.plans.data_placement import NodeData
 from orchestra.features.backups.control.folder_plan import (
     move,
     other_paths,
@@ -15,7 +16,6 @@ from orchestra.features.backups.control.folder_plan import (
 )
 from orchestra.features.backups.model.dumps import command_of, dumping_pods
 from orchestra.features.backups.model.inventory import data_sources
-from orchestra.features.volume_copies.control.plans.restore_placement import NodeData
 from orchestra.objects import volumes
 from orchestra.objects.kinds import kind_of
 from orchestra.objects.volumes import backups

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import yaml
 
-from orchestra.features.sign_in.oidc.claims import CLAIMS_ENVIRONMENT
 from orchestra.objects import cel
+from orchestra.security.access.oidc.claims import CLAIMS_ENVIRONMENT
 
 DATA = Path(__file__).resolve().parents[3] / "testdata/cel"
 SELF = yaml.safe_load((DATA / "self.yaml").read_text(encoding="utf-8"))

@@ -10,12 +10,12 @@ from hypothesis import strategies as st
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
 from orchestra.features.diagnosis.control.notifications import causes
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.features.diagnosis.model.masters import link_findings, master_findings
 from orchestra.features.mesh.model.findings import doctor_findings
 from orchestra.features.mesh.model.status import mesh_data
 from orchestra.objects.pods.path_faults import PathFault, PathFaultType, describe_faults
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -22,10 +22,10 @@ from orchestra.features.backups.model.backup_choices import (
     set_choices,
 )
 from orchestra.features.backups.model.inventory import DataSource, data_sources
-from orchestra.features.compose.project_paths import project_paths
 from orchestra.objects.findings.finding import abbreviate_names
 from orchestra.objects.kinds import CONFIG_MAP, NAMESPACE
 from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path, is_within
+from orchestra.objects.volumes.project_paths import project_paths
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
 from orchestra.pb.ledger_v1_pb2 import ChooseRequest, Problem

@@ -12,6 +12,11 @@ from typing import Self, cast
 from orchestra.base.errors import NotFound, OrchestraError, PreconditionFailed
 from orchestra.client import Client
 from orchestra.client.waiting.missing_data import release_folders
+from orchestra.control.controllers.storage.plans.data_placement import (
+    NodeData,
+    is_public,
+    new_nodes,
+)
 from orchestra.features.backups.control import folder_plan
 from orchestra.features.backups.control.folder_plan import FolderPlan, Move
 from orchestra.features.backups.control.namespace_copy import pod_spec_of
@@ -24,11 +29,6 @@ from orchestra.features.backups.model.inventory import (
     INVENTORY_KINDS,
     WORKLOAD_KINDS,
     data_sources,
-)
-from orchestra.features.volume_copies.control.plans.restore_placement import (
-    NodeData,
-    is_public,
-    new_nodes,
 )
 from orchestra.features.volume_copies.tasks.volume_tasks import ClaimedVolume
 from orchestra.objects import volumes

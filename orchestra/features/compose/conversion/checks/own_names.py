@@ -9,9 +9,9 @@ from orchestra.features.compose.conversion.context import Context
 from orchestra.features.compose.conversion.extension import EXTENSION, volume_extension
 from orchestra.features.compose.project import KeyPath
 from orchestra.features.ingress.model.https import CERTIFICATE
-from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL
 from orchestra.objects import names
 from orchestra.objects.exposure.verdicts import EXPOSURE
+from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL
 from orchestra.objects.own_names.usages import Form, Usage, is_own_key
 
 _PLACES: Final = "a service, a volume or a bind mount"

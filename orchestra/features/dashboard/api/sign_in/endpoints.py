@@ -32,19 +32,19 @@ from orchestra.features.dashboard.api.sign_in.state import (
     decrypt_state,
     encrypt_state,
 )
+from orchestra.features.sign_in.control import flows, steps
+from orchestra.features.sign_in.control.client import GrantRefused
+from orchestra.features.sign_in.control.steps import Step, Target
 from orchestra.features.sign_in.model import tickets
 from orchestra.features.sign_in.model.dashboard import CALLBACK_PATH
 from orchestra.features.sign_in.model.pages import PAGE_HEADERS, PAGE_TYPE, page
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, SessionKeys, read_session_keys
-from orchestra.features.sign_in.oidc import flows, steps
-from orchestra.features.sign_in.oidc.client import GrantRefused
-from orchestra.features.sign_in.oidc.fetching import ProviderError
-from orchestra.features.sign_in.oidc.provider import Provider
-from orchestra.features.sign_in.oidc.steps import Step, Target
 from orchestra.objects.kinds import SECRET
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, SessionKeys, read_session_keys
 from orchestra.security.access.authn.provider_users import ProviderLogin
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.filters.web_context import WebContext
+from orchestra.security.access.oidc.fetching import ProviderError
+from orchestra.security.access.oidc.provider import Provider
 from orchestra.security.auth.model import AUTHENTICATED
 from orchestra.security.auth.tokens import token_id
 from orchestra.store.kv.contract import StoreUnavailable

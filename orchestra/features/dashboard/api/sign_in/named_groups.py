@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from orchestra.apiserver import ObjectStore
 from orchestra.features.ingress.model.https import is_covered_by_wildcard
-from orchestra.features.sign_in.model.annotations import SIGN_IN, CannotProtect, read_sign_in
 from orchestra.objects.kinds import INGRESS, Kind
+from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, read_sign_in
 
 _GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
 _PAGE_SIZE: Final = 200

@@ -10,9 +10,9 @@ from cryptography.fernet import InvalidToken
 from orchestra.base.errors import Unauthorized
 from orchestra.features.dashboard.api.provider_sessions import ProviderSessions
 from orchestra.features.dashboard.api.sign_in.state import cipher_of
-from orchestra.features.sign_in.model.session_keys import SessionKeys
-from orchestra.features.sign_in.oidc import flows
-from orchestra.features.sign_in.oidc.provider import Provider
+from orchestra.features.sign_in.control import flows
+from orchestra.objects.network.session_keys import SessionKeys
+from orchestra.security.access.oidc.provider import Provider
 
 
 def encrypt_refresh_token(keys: SessionKeys, tokens: flows.Tokens) -> bytes:

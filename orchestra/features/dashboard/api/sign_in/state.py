@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 from cryptography.fernet import Fernet, InvalidToken
 
 from orchestra.base.errors import BadRequest
-from orchestra.features.sign_in.model.session_keys import SessionKeys
 from orchestra.features.sign_in.model.tickets import SignInRequest
+from orchestra.objects.network.session_keys import SessionKeys
 
 # How long a user may stay at the provider.
 STATE_SECONDS: Final = 30 * 60

@@ -29,7 +29,6 @@ from orchestra.features.diagnosis.control.formatting import command, sentence
 from orchestra.features.diagnosis.control.history.recorder import timeline_entry_of
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
 from orchestra.features.diagnosis.control.placement.sentences import RESTORE_COMMAND
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.features.diagnosis.model.cluster import node_findings
 from orchestra.features.diagnosis.model.failed_checks import SEE_LEADERS_LOG
@@ -59,6 +58,7 @@ from orchestra.objects.temporary_replicas import is_silent_original
 from orchestra.objects.volumes import csi, matching, snapshots
 from orchestra.objects.volumes.matching import claim_key
 from orchestra.objects.workloads import jobs
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.objects.workloads.revisions import current_replica_set, revision_of
 from orchestra.objects.workloads.rollouts import progress_of

@@ -10,10 +10,10 @@ from typing import Final
 
 from orchestra.control.scheduling.advice.formatting import amount_text, count_text
 from orchestra.features.diagnosis.control.formatting import command, sentence
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.images.oci.errors import STORAGE_FAILURE
 from orchestra.objects.pods.network import long_running_ports, nodes_sharing_ports
 from orchestra.objects.pods.resources import amounts_of
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

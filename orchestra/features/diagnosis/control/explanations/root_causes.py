@@ -10,13 +10,13 @@ from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.explanations.mistakes import Symptoms, find_mistake
 from orchestra.features.diagnosis.control.formatting import command, did_you_mean, sentence
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks.sockets import PodId, SocketCache
 from orchestra.features.diagnosis.control.route_checks.target_ports import ProbedEndpoint
 from orchestra.features.diagnosis.control.sources import InsightSources
 from orchestra.informers.volume_caches import VolumeCaches
 from orchestra.objects import kinds
 from orchestra.objects.pods.references import SECRET, volume_and_env_references
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.deleted_pods import has_failed, is_failure, main_run
 from orchestra.pb import api_v1_logs_pb2 as logs
 from orchestra.pb import core

@@ -21,7 +21,6 @@ from orchestra.features.diagnosis.control.explanations.chain import (
 from orchestra.features.diagnosis.control.explanations.root_causes import RootCauses
 from orchestra.features.diagnosis.control.formatting import command, did_you_mean
 from orchestra.features.diagnosis.control.permissions import CallerPermissions
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod
 from orchestra.features.diagnosis.control.route_checks.entry_points import (
     EntryPoint,
     EntryPointChecks,
@@ -47,6 +46,7 @@ from orchestra.features.ingress.model.annotations.access_logs import ROUTE_KINDS
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject, kind_of
 from orchestra.objects.kinds.families import WorkloadObject
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -8,13 +8,13 @@ from typing import Final
 
 from orchestra.features.diagnosis.control.exposure.ports import new_opening
 from orchestra.features.diagnosis.control.exposure.reach import Nodes, Reach
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.ingress.control.route_table import HostPart, SourceRoutes
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY
 from orchestra.objects import kinds
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.verdicts import PRIVATE
 from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import routes_v1_pb2 as routes
 

@@ -10,7 +10,6 @@ from orchestra.features.diagnosis.control.exposure.own_ports import Listeners, n
 from orchestra.features.diagnosis.control.exposure.ports import host_port_openings, service_openings
 from orchestra.features.diagnosis.control.exposure.reach import Nodes
 from orchestra.features.diagnosis.control.permissions import CallerPermissions, listing
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod
 from orchestra.features.diagnosis.control.sources import InsightSources, MastersInfo
 from orchestra.objects import kinds
 from orchestra.objects.components import component_of
@@ -23,6 +22,7 @@ from orchestra.objects.network.gateways import GROUP as GATEWAY_GROUP
 from orchestra.objects.network.ranges import KUBERNETES, ranges_of, service_networks
 from orchestra.objects.pods.network import opens_pod_ports
 from orchestra.objects.pods.static_pods import PROXY, RELAY, mirrored_hash
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER

@@ -8,12 +8,12 @@ from functools import partial
 from typing import Final
 
 from orchestra.features.diagnosis.control.exposure.reach import Nodes, Reach
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.exposure import defaults
 from orchestra.objects.exposure.entrances import ProxyEntrances
 from orchestra.objects.exposure.verdicts import Default, Exposure, ObjectExposure
 from orchestra.objects.network.published_ports import host_ip_of, publishes_ports
 from orchestra.objects.pods.static_pods import mirrored_hash
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core, discovery
 from orchestra.pb import insight_v1_pb2 as pb
 

@@ -19,10 +19,10 @@ from orchestra.base.log import get_logger
 from orchestra.base.offloading import OFFLOAD_THRESHOLD_BYTES, estimate_work_bytes
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.history.field_diff import changed_fields
-from orchestra.features.diagnosis.control.refs import ObjectName, controller_of
 from orchestra.objects import kinds
 from orchestra.objects.codec import to_json
 from orchestra.objects.kinds import ApiObject, Kind
+from orchestra.objects.workloads.applications import ObjectName, controller_of
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER
 

@@ -19,9 +19,9 @@ from orchestra.features.diagnosis.control.history.series import (
 )
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
 from orchestra.features.diagnosis.control.permissions import MEMBERS, CallerPermissions
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects import kinds
 from orchestra.objects.kinds.registry import Registry
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.pod_owners import WORKLOADS
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.security.auth.model import Attributes

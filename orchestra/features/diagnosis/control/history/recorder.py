@@ -25,13 +25,13 @@ from orchestra.base.errors import DeadlineExceeded, Expired, Unavailable
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of, controller_of
 from orchestra.informers import Informers
 from orchestra.objects import kinds
 from orchestra.objects.kinds import ApiObject
 from orchestra.objects.kinds.families import RevisionedObject
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.workloads.applications import ObjectName, application_of, controller_of
 from orchestra.objects.workloads.rollouts import ROLLOUT_KINDS, progress_of
 from orchestra.objects.workloads.templates import same_template
 from orchestra.pb import core, meta

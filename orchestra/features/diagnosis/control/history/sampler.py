@@ -23,8 +23,8 @@ from orchestra.features.diagnosis.control.history.series import (
     pack,
 )
 from orchestra.features.diagnosis.control.history.storage import ClusterHistory
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of
 from orchestra.objects import kinds
+from orchestra.objects.workloads.applications import ObjectName, application_of
 from orchestra.pb import metrics_v1_pb2 as metrics
 
 # At most this many agents are asked per second, so a round takes five minutes at 5,000 nodes.

@@ -9,10 +9,10 @@ from typing import Final
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.explanations.containers import container_steps
 from orchestra.features.diagnosis.control.formatting import sentence
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.placement import unscheduled_message
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import batch, core
 
 # With these reasons, a waiting container's message is the agent's own, and names images, objects and keys.

@@ -13,8 +13,8 @@ from orchestra.features.diagnosis.control.notifications.failures import Failure
 from orchestra.features.diagnosis.control.notifications.messages import greeting, message_of
 from orchestra.features.diagnosis.control.notifications.stored_state import ChannelState
 from orchestra.features.diagnosis.control.notifications.tracker import Timing
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model.notifications import Destination
+from orchestra.objects.workloads.applications import ObjectName
 
 log = get_logger("notifications")
 

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from typing import Final, Literal, NamedTuple
 
 from orchestra.features.diagnosis.control.notifications.tracker import Batch, Entry, Occasion, Severity
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.objects.printers.ages import human_duration
+from orchestra.objects.workloads.applications import ObjectName
 
 _TEXT_CHARS_MAX: Final = 400
 _HIDDEN: Final = "[hidden]"

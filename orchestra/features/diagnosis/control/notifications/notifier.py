@@ -21,10 +21,10 @@ from orchestra.features.diagnosis.control.notifications.stored_state import Chan
 from orchestra.features.diagnosis.control.notifications.survey import take_survey
 from orchestra.features.diagnosis.control.notifications.tracker import ProblemKey
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model import notifications as settings
 from orchestra.objects.findings.finding import Finding
 from orchestra.objects.kinds import CONFIG_MAP
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.store.mvcc.keyindex import prefix_end

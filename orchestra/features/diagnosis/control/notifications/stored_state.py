@@ -10,7 +10,7 @@ from orchestra.features.diagnosis.control.notifications.tracker import (
     Severity,
     Tracker,
 )
-from orchestra.features.diagnosis.control.refs import ObjectName
+from orchestra.objects.workloads.applications import ObjectName
 
 
 @dataclass(slots=True)

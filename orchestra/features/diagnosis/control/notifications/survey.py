@@ -17,7 +17,6 @@ from orchestra.features.diagnosis.control.notifications.messages import without_
 from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
 from orchestra.features.diagnosis.control.overview import all_problems
 from orchestra.features.diagnosis.control.publisher import OverviewPublisher
-from orchestra.features.diagnosis.control.refs import STATIC_PODS, ObjectName
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.features.diagnosis.model.cluster import DISK_WARNING_PERCENT
 from orchestra.features.diagnosis.model.failed_checks import FAILED_CHECK, failed_check_findings
@@ -28,6 +27,7 @@ from orchestra.objects.kinds.families import WorkloadOrCronJob
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.strategies.pod import summary_of
+from orchestra.objects.workloads.applications import STATIC_PODS, ObjectName
 from orchestra.pb import batch, core
 from orchestra.pb import insight_v1_pb2 as pb
 

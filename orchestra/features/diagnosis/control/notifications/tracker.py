@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final, NamedTuple
 
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model.notifications import Mute
+from orchestra.objects.workloads.applications import ObjectName
 
 INCIDENTS_MAX: Final = 500
 # Further room, for the cluster's own problems and those of namespaces that have only a few.

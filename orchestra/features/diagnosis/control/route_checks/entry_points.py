@@ -14,7 +14,6 @@ from orchestra.base.units import NS_PER_SECOND
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.formatting import sentence
 from orchestra.features.diagnosis.control.permissions import listing
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks import authentication
 from orchestra.features.diagnosis.control.route_checks.observations import (
     GRACE_NS,
@@ -51,6 +50,7 @@ from orchestra.objects.kinds import ApiObject, Kind, kind_of
 from orchestra.objects.network.gateways import CONTROLLER, GROUP
 from orchestra.objects.network.ingress_classes import OWN_CLASS, class_of, served_names
 from orchestra.objects.printers.ages import time_ns
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import networking
 from orchestra.security.auth.model import Attributes

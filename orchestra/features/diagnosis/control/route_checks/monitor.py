@@ -14,7 +14,6 @@ from typing import Final, NamedTuple
 
 from orchestra.aio.time_slicing import yield_if_due
 from orchestra.base.clock import Clock
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks.entry_points import EntryPoint, EntryPointChecks
 from orchestra.features.diagnosis.control.route_checks.observations import Cause, Observation, unchecked
 from orchestra.features.diagnosis.control.route_checks.services import ServiceChecks, wait_for_caches
@@ -23,6 +22,7 @@ from orchestra.features.diagnosis.control.sources import InsightSources
 from orchestra.features.diagnosis.model.checks import Checks
 from orchestra.informers import Key
 from orchestra.objects import kinds
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from orchestra.features.diagnosis.control.formatting import command, is_misspelling
 from orchestra.features.diagnosis.control.permissions import listing
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks.observations import Cause, Observation
 from orchestra.objects.kinds import STATEFUL_SET, kind_of
 from orchestra.objects.kinds.families import RevisionedObject
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

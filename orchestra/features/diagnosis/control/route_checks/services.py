@@ -15,7 +15,6 @@ from orchestra.control.controllers.network.endpoint_slices import BY_SERVICE, se
 from orchestra.control.scheduling.advice.formatting import count_text
 from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.permissions import listing
-from orchestra.features.diagnosis.control.refs import ObjectName, application_of_pod
 from orchestra.features.diagnosis.control.route_checks import selectors, target_ports
 from orchestra.features.diagnosis.control.route_checks.load_balancers import check_load_balancer
 from orchestra.features.diagnosis.control.route_checks.observations import (
@@ -36,6 +35,7 @@ from orchestra.objects.pods.lifecycle.states import is_idle_on_request
 from orchestra.objects.pods.readiness import is_ready
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
+from orchestra.objects.workloads.applications import ObjectName, application_of_pod
 from orchestra.objects.workloads.scale_to_zero import service_may_sleep
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb

@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 from orchestra.control.scheduling.advice.formatting import abbreviated_list
 from orchestra.features.diagnosis.control.formatting import command
 from orchestra.features.diagnosis.control.permissions import listing
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks.observations import GRACE_NS, Cause, Observation
 from orchestra.features.diagnosis.control.route_checks.sockets import PodSockets
 from orchestra.objects import intstr, kinds
@@ -19,6 +18,7 @@ from orchestra.objects.pods.network import long_running_ports
 from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.traffic.peers import canonical_address, named_ports
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import core
 from orchestra.pb import insight_v1_pb2 as pb
 

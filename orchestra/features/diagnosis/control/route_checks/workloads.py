@@ -8,7 +8,6 @@ from orchestra.features.diagnosis.control import health
 from orchestra.features.diagnosis.control.addresses import selects
 from orchestra.features.diagnosis.control.formatting import NAMES_COMPARED_MAX, command, sentence
 from orchestra.features.diagnosis.control.permissions import listing
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.control.route_checks import selectors
 from orchestra.features.diagnosis.control.route_checks.observations import GRACE_NS, Cause, Observation
 from orchestra.informers import Informers
@@ -19,6 +18,7 @@ from orchestra.objects.pods.start_order import SERVICE_LABEL
 from orchestra.objects.printers.ages import time_ns
 from orchestra.objects.selectors import selector_from_map
 from orchestra.objects.traffic.indexes import LabelIndex
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.objects.workloads.rollouts import progress_of
 from orchestra.objects.workloads.scale_to_zero import waking_replicas
 from orchestra.pb import core

@@ -45,10 +45,10 @@ from orchestra.features.ingress.control.gateways.status_writer import (
     service_name,
 )
 from orchestra.features.ingress.control.tls_secrets import CheckedCertificate
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.informers import Informer, latest
 from orchestra.objects.kinds import CONFIG_MAP, ENDPOINT_SLICE, NAMESPACE, SERVICE, SERVICE_CIDR, ApiObject
 from orchestra.objects.network.proxy_targets import SERVICE_NAME_LABEL
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, read_session_keys
 from orchestra.pb import core, custom, discovery
 
 log = get_logger("gateways")

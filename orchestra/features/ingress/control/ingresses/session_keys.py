@@ -1,7 +1,7 @@
 """Maintains the Secret with the keys of browsers' sessions, for the dashboard and for protected applications.
 
 The Secret exists while the dashboard is published and the cluster has a sign-in provider. Routes that require
-sign-in are refused without it. `features/sign_in/model/session_keys.py` describes its content.
+sign-in are refused without it. `objects/network/session_keys.py` describes its content.
 """
 
 import os
@@ -14,14 +14,14 @@ from orchestra.control.controllers.framework.contract import DONE, Key, Reconcil
 from orchestra.control.controllers.framework.writes import OwnWrites, unless_gone
 from orchestra.features.ingress.control.context import Edge
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, dashboard_url
-from orchestra.features.sign_in.model.session_keys import (
+from orchestra.informers import latest
+from orchestra.objects.kinds import INGRESS, ApiObject
+from orchestra.objects.network.session_keys import (
     KEY_BYTES,
     SESSION_KEYS_KEY,
     SessionKeys,
     read_session_keys,
 )
-from orchestra.informers import latest
-from orchestra.objects.kinds import INGRESS, ApiObject
 from orchestra.pb import core, meta
 
 # While the dashboard is published, the reconciler polls, because no object changes with the provider.

@@ -43,7 +43,7 @@ from orchestra.features.ingress.model.annotations.reader import (
 from orchestra.features.ingress.model.annotations.settings import IngressSettings
 from orchestra.features.ingress.model.annotations.traefik import names as traefik_names
 from orchestra.features.ingress.model.annotations.values import is_enabled
-from orchestra.features.sign_in.model.annotations import SIGN_IN
+from orchestra.objects.network.sign_in import SIGN_IN
 from orchestra.pb import networking
 from orchestra.pb import routes_v1_pb2 as routes
 

@@ -1,8 +1,8 @@
 """The objects of a cluster in which browsers can sign in."""
 
-from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, URL_ANNOTATION
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, SessionKeys
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, SessionKeys
+from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL
 from orchestra.pb import core
 from tests.unit.control.edge.leader import ingress
 

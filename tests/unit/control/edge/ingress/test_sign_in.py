@@ -3,10 +3,10 @@
 import pytest
 
 from orchestra.features.ingress.model import route_revisions
-from orchestra.features.sign_in.model.annotations import SIGN_IN, SIGN_IN_TTL
 from orchestra.features.sign_in.model.dashboard import DASHBOARD_KEY, URL_ANNOTATION
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY
 from orchestra.objects.kinds import INGRESS, SECRET
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY
+from orchestra.objects.network.sign_in import SIGN_IN, SIGN_IN_TTL
 from orchestra.pb import core
 from orchestra.pb import routes_v1_pb2 as routes
 from tests.unit.control.edge.gateways.planning import HTTP, TO_WEB, Plans

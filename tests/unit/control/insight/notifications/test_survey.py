@@ -5,11 +5,11 @@ import time
 
 from orchestra.features.diagnosis.control.notifications.survey import REPORTS_MAX, take_survey
 from orchestra.features.diagnosis.control.notifications.tracker import Incident, ProblemKey, Report, Severity
-from orchestra.features.diagnosis.control.refs import ObjectName
 from orchestra.features.diagnosis.model.notifications import Mute
 from orchestra.objects.kinds import CRON_JOB, NODE, PERSISTENT_VOLUME, POD, STORAGE_CLASS
 from orchestra.objects.volumes import PROVIDED, PROVISIONER
 from orchestra.objects.volumes.versions import FAILURE, FOLDER_IS_MISSING
+from orchestra.objects.workloads.applications import ObjectName
 from orchestra.pb import agent_v1_pb2 as wire
 from orchestra.pb import core
 from orchestra.pb.insight_v1_pb2 import Problem

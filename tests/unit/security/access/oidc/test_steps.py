@@ -2,11 +2,11 @@
 
 import pytest
 
-from orchestra.features.sign_in.oidc import steps
-from orchestra.features.sign_in.oidc.discovery import parse_discovery
-from orchestra.features.sign_in.oidc.flows import Attempt, new_attempt
-from orchestra.features.sign_in.oidc.settings import ProviderSettings
-from orchestra.features.sign_in.oidc.steps import Step
+from orchestra.features.sign_in.control import steps
+from orchestra.features.sign_in.control.flows import Attempt, new_attempt
+from orchestra.features.sign_in.control.steps import Step
+from orchestra.security.access.oidc.discovery import parse_discovery
+from orchestra.security.access.oidc.settings import ProviderSettings
 
 SETTINGS = ProviderSettings("https://id.example", ("orchestra",))
 OTHER = {}

@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, 
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
-from orchestra.features.sign_in.model.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.objects.codec.content import content_of
 from orchestra.objects.exposure.verdicts import EXPOSURE
 from orchestra.objects.network.gateways import GROUP
+from orchestra.objects.network.session_keys import SESSION_KEYS_KEY, SessionKeys
 from orchestra.pb import core, custom, meta
 
 if TYPE_CHECKING:

@@ -33,10 +33,10 @@ from orchestra.features.ingress.control.route_table import (
 )
 from orchestra.features.ingress.model import client_certificates
 from orchestra.features.ingress.model.route_revisions import unguard_rules
-from orchestra.features.sign_in.model.annotations import SIGN_IN, asks_for_sign_in
 from orchestra.objects.exposure.defaults import ANY_HOST
 from orchestra.objects.exposure.verdicts import ObjectExposure
 from orchestra.objects.network.gateways import GROUP
+from orchestra.objects.network.sign_in import SIGN_IN, asks_for_sign_in
 from orchestra.pb import routes_v1_pb2 as routes
 
 # The limits of one route. Each pair of a listener and a hostname gets a copy of its rules.

@@ -25,13 +25,13 @@ from orchestra.features.ingress.control.route_table import (
 )
 from orchestra.features.ingress.model.annotations.access_logs import ACCESS_LOG_ANNOTATION
 from orchestra.features.ingress.model.path_patterns import literal_prefix, pattern_for_prefix
-from orchestra.features.sign_in.model.annotations import (
+from orchestra.objects.cel.patterns import PatternError, compile_pattern
+from orchestra.objects.network.sign_in import (
     CannotProtect,
     add_keys,
     asks_for_sign_in,
     read_sign_in,
 )
-from orchestra.objects.cel.patterns import PatternError, compile_pattern
 from orchestra.pb import routes_v1_pb2 as routes
 
 _PATH_TYPES: Final = {

@@ -1,6 +1,6 @@
 """Which nodes get the data of a backup."""
 
-from orchestra.features.volume_copies.control.plans.restore_placement import NodeData, new_nodes
+from orchestra.control.controllers.storage.plans.data_placement import NodeData, new_nodes
 from orchestra.objects.exposure.nodes import PUBLIC_ADDRESS_LABEL
 from orchestra.objects.pods.placement import HOSTNAME_LABEL
 from orchestra.pb import core

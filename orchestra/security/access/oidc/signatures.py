@@ -15,8 +15,8 @@ from joserfc.errors import JoseError
 from joserfc.jwk import ECKey, RSAKey
 
 from orchestra.base.errors import Unauthorized
-from orchestra.features.sign_in.oidc.fetching import Json, json_object, text_in
-from orchestra.features.sign_in.oidc.settings import ALGORITHMS
+from orchestra.security.access.oidc.fetching import Json, json_object, text_in
+from orchestra.security.access.oidc.settings import ALGORITHMS
 
 _TOKEN_CHARS_MAX: Final = 120_000
 _COMPACT_FORM: Final = re.compile(r"([\w-]+)\.([\w-]+)\.[\w-]*", re.ASCII)

@@ -13,7 +13,7 @@ from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.flags import Flag
 
 if TYPE_CHECKING:
-    from orchestra.features.sign_in.oidc.settings import AuthenticationSettings, ProviderSettings
+    from orchestra.security.access.oidc.settings import AuthenticationSettings, ProviderSettings
 
 # The flag for each field of Kubernetes' AuthenticationConfiguration that a flag can make invalid.
 _FLAG_OF_FIELD: Final = {
@@ -35,7 +35,7 @@ def required_claims(pairs: Sequence[str]) -> dict[str, str]:
 
 
 def _check_algorithms(names: Sequence[str]) -> None:
-    from orchestra.features.sign_in.oidc.settings import ALGORITHMS
+    from orchestra.security.access.oidc.settings import ALGORITHMS
 
     for name in names:
         if name not in ALGORITHMS:
@@ -108,8 +108,8 @@ def authentication_settings(options: SimpleNamespace) -> "AuthenticationSettings
     changed = [flag for flag in FLAGS if getattr(options, flag.attribute) != flag.default_value]
     if not changed:
         return None
-    from orchestra.features.sign_in.oidc import configuration
-    from orchestra.features.sign_in.oidc.settings import AuthenticationSettings
+    from orchestra.security.access.oidc import configuration
+    from orchestra.security.access.oidc.settings import AuthenticationSettings
 
     secret = _read("--sign-in-client-secret-file", options.sign_in_client_secret_file).strip()
     scopes = tuple(options.sign_in_scopes)
@@ -142,9 +142,9 @@ def _read(flag: str, path: str) -> str:
 
 
 def _provider_of_flags(options: SimpleNamespace, secret: str, scopes: tuple[str, ...]) -> "ProviderSettings":
-    from orchestra.features.sign_in.oidc import settings
-    from orchestra.features.sign_in.oidc.validation import validate_provider
     from orchestra.objects.validation.violations import FieldErrors
+    from orchestra.security.access.oidc import settings
+    from orchestra.security.access.oidc.validation import validate_provider
 
     issuer = options.oidc_issuer_url
     if not issuer or not options.oidc_client_id:

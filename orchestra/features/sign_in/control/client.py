@@ -11,9 +11,9 @@ from typing import Final
 from urllib.parse import quote_plus, urlencode
 
 from orchestra.base.errors import Unauthorized
-from orchestra.features.sign_in.oidc.discovery import Discovery, Product
-from orchestra.features.sign_in.oidc.fetching import Json, ProviderError, Purpose, json_object, text_in
-from orchestra.features.sign_in.oidc.provider import Provider
+from orchestra.security.access.oidc.discovery import Discovery, Product
+from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, json_object, text_in
+from orchestra.security.access.oidc.provider import Provider
 
 _IN_HEADER: Final = "client_secret_basic"
 _IN_FORM: Final = "client_secret_post"

@@ -9,17 +9,17 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from orchestra.base.errors import UsageError
-from orchestra.features.sign_in.oidc.settings import (
+from orchestra.objects.syntax.documents import read_value
+from orchestra.objects.syntax.tree import Unreadable
+from orchestra.objects.validation.violations import FieldErrors
+from orchestra.security.access.oidc.settings import (
     AnonymousSettings,
     AuthenticationSettings,
     ClaimSource,
     ProviderSettings,
     Rule,
 )
-from orchestra.features.sign_in.oidc.validation import validate_configuration
-from orchestra.objects.syntax.documents import read_value
-from orchestra.objects.syntax.tree import Unreadable
-from orchestra.objects.validation.violations import FieldErrors
+from orchestra.security.access.oidc.validation import validate_configuration
 
 T = TypeVar("T")
 

@@ -11,8 +11,8 @@ from typing import Final
 from orchestra.base.errors import UsageError
 from orchestra.base.live_settings import LiveSettings
 from orchestra.base.log import get_logger
-from orchestra.features.sign_in.oidc.configuration import read_file, with_file_content
 from orchestra.master.settings import MasterSettings
+from orchestra.security.access.oidc.configuration import read_file, with_file_content
 
 log = get_logger("config")
 

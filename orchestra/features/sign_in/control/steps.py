@@ -8,8 +8,8 @@ consent page. Each step leads only to later ones, so a sign-in ends. This module
 import enum
 from typing import Final, Literal
 
-from orchestra.features.sign_in.oidc.discovery import Discovery, Product
-from orchestra.features.sign_in.oidc.settings import ProviderSettings
+from orchestra.security.access.oidc.discovery import Discovery, Product
+from orchestra.security.access.oidc.settings import ProviderSettings
 
 # What a user signs in for: `orchestra login`, the dashboard, or a protected application.
 Target = Literal["api", "dashboard", "application"]

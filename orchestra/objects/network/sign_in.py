@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.features.sign_in.model.session_keys import SessionKeys
+from orchestra.objects.network.session_keys import SessionKeys
 from orchestra.objects.times import parse_duration_ns
 from orchestra.pb import routes_v1_pb2 as routes
 

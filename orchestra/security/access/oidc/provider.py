@@ -21,13 +21,13 @@ from orchestra.base.clock import Clock
 from orchestra.base.errors import Unauthorized
 from orchestra.base.log import get_logger
 from orchestra.base.units import NS_PER_SECOND
-from orchestra.features.sign_in.oidc import signatures, user_info
-from orchestra.features.sign_in.oidc.claims import ClaimMapper
-from orchestra.features.sign_in.oidc.discovery import Discovery, Product, parse_discovery
-from orchestra.features.sign_in.oidc.fetching import AccessDenied, Fetcher, Json, ProviderError, text_in
-from orchestra.features.sign_in.oidc.settings import ProviderSettings
-from orchestra.features.sign_in.oidc.signatures import SigningKey, UnverifiedToken
 from orchestra.objects.cel import QUICK_COST, CostBudget, OutOfBudget
+from orchestra.security.access.oidc import signatures, user_info
+from orchestra.security.access.oidc.claims import ClaimMapper
+from orchestra.security.access.oidc.discovery import Discovery, Product, parse_discovery
+from orchestra.security.access.oidc.fetching import AccessDenied, Fetcher, Json, ProviderError, text_in
+from orchestra.security.access.oidc.settings import ProviderSettings
+from orchestra.security.access.oidc.signatures import SigningKey, UnverifiedToken
 from orchestra.security.auth.model import User
 
 log = get_logger("access")

@@ -16,9 +16,9 @@ from typing import Final
 
 from orchestra.base.base64url import decode_base64url
 from orchestra.base.errors import Unauthorized, Unavailable
-from orchestra.features.sign_in.oidc.fetching import Fetcher, Json, ProviderError, json_object, text_in
-from orchestra.features.sign_in.oidc.settings import ProviderSettings
-from orchestra.features.sign_in.oidc.signatures import parse_token
+from orchestra.security.access.oidc.fetching import Fetcher, Json, ProviderError, json_object, text_in
+from orchestra.security.access.oidc.settings import ProviderSettings
+from orchestra.security.access.oidc.signatures import parse_token
 
 # It may occur in a bearer token, and does not occur in a JSON Web Token.
 _SEPARATOR: Final = "~"

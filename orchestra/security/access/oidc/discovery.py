@@ -3,7 +3,7 @@
 import enum
 from typing import NamedTuple
 
-from orchestra.features.sign_in.oidc.fetching import Json, ProviderError, is_https_url, text_in, texts_in
+from orchestra.security.access.oidc.fetching import Json, ProviderError, is_https_url, text_in, texts_in
 
 
 class Product(enum.Enum):

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from orchestra.base.errors import Unauthorized
-from orchestra.features.sign_in.oidc.fetching import Json, text_in, valid_text
-from orchestra.features.sign_in.oidc.settings import STORED_SOURCE, ClaimSource, ProviderSettings, Rule
 from orchestra.objects import cel
 from orchestra.objects.cel.schema_types import unescape
 from orchestra.objects.cel.values import MapView
+from orchestra.security.access.oidc.fetching import Json, text_in, valid_text
+from orchestra.security.access.oidc.settings import STORED_SOURCE, ClaimSource, ProviderSettings, Rule
 from orchestra.security.auth import model
 from orchestra.security.auth.model import ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED, User
 

@@ -16,8 +16,8 @@ from orchestra.security.access.keyring.master_keys import MasterKeys
 
 if TYPE_CHECKING:
     from orchestra.apiserver.extension_client import ExtensionTransport
-    from orchestra.features.sign_in.oidc.provider import Provider
-    from orchestra.features.sign_in.oidc.settings import (
+    from orchestra.security.access.oidc.provider import Provider
+    from orchestra.security.access.oidc.settings import (
         AnonymousSettings,
         AuthenticationSettings,
         ProviderSettings,
@@ -110,8 +110,8 @@ class SignIn:
         providers = await self.providers()
         if not providers:
             return None
-        from orchestra.features.sign_in.oidc.signatures import parse_token
-        from orchestra.features.sign_in.oidc.user_info import id_token_of
+        from orchestra.security.access.oidc.signatures import parse_token
+        from orchestra.security.access.oidc.user_info import id_token_of
 
         parsed = parse_token(id_token_of(token))
         return next((each for each in providers if parsed and each.settings.issuer == parsed.issuer), None)
@@ -120,8 +120,8 @@ class SignIn:
         """Creates a provider without putting it into effect. Raises: Unavailable."""
         if self.transport is None:
             raise Unavailable("this master is starting: call again", retry_after_ms=100, not_done=True)
-        await import_in_thread("orchestra.features.sign_in.oidc.provider")
-        from orchestra.features.sign_in.oidc.provider import Provider
+        await import_in_thread("orchestra.security.access.oidc.provider")
+        from orchestra.security.access.oidc.provider import Provider
 
         return await asyncio.to_thread(
             Provider, settings, self.transport, self.clock, self._on_change, self._token_keys
@@ -147,8 +147,8 @@ class SignIn:
         self._is_current = wanted == await self._wanted_settings()
 
     async def _wanted_settings(self) -> "list[ProviderSettings]":
-        await import_in_thread("orchestra.features.sign_in.oidc.stored")
-        from orchestra.features.sign_in.oidc import stored
+        await import_in_thread("orchestra.security.access.oidc.stored")
+        from orchestra.security.access.oidc import stored
 
         own = list(self._own.providers) if self._own else []
         if not self._keys.trust.HasField("sign_in"):

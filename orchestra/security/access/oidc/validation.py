@@ -8,12 +8,12 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from orchestra.base.go_x509.pem import bundle_problem
-from orchestra.features.sign_in.oidc.claims import CLAIMS_ENVIRONMENT, USER_ENVIRONMENT
-from orchestra.features.sign_in.oidc.fetching import is_https_url
-from orchestra.features.sign_in.oidc.settings import AnonymousSettings, ClaimSource, ProviderSettings, Rule
 from orchestra.objects import cel
 from orchestra.objects.validation.field_checks import domain_path_problem, with_paths
 from orchestra.objects.validation.violations import FieldErrors
+from orchestra.security.access.oidc.claims import CLAIMS_ENVIRONMENT, USER_ENVIRONMENT
+from orchestra.security.access.oidc.fetching import is_https_url
+from orchestra.security.access.oidc.settings import AnonymousSettings, ClaimSource, ProviderSettings, Rule
 from orchestra.security.pki.service_account_tokens import AUDIENCE
 
 _PROVIDERS_MAX: Final = 64

@@ -5,14 +5,14 @@ client secret in it is encrypted with a key of the keyring, which backups do not
 """
 
 from orchestra.base.log import get_logger
-from orchestra.features.sign_in.oidc.settings import (
+from orchestra.pb import trust_v1_pb2 as pb
+from orchestra.security.access.oidc.settings import (
     STORED_SOURCE,
     ProviderSettings,
     Rule,
     groups_from_flags,
     username_from_flags,
 )
-from orchestra.pb import trust_v1_pb2 as pb
 from orchestra.security.pki.encryption import seal, unseal
 
 log = get_logger("access")

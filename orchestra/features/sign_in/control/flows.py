@@ -28,13 +28,14 @@ from urllib.parse import urlencode
 
 from orchestra.base.errors import ApiError, Unauthorized, Unavailable
 from orchestra.base.log import get_logger
-from orchestra.features.sign_in.oidc import steps, user_info
-from orchestra.features.sign_in.oidc.client import ClientRefused, GrantRefused, post
-from orchestra.features.sign_in.oidc.discovery import Product
-from orchestra.features.sign_in.oidc.fetching import Json, ProviderError, Purpose, text_in
-from orchestra.features.sign_in.oidc.provider import Provider, VerifiedToken
-from orchestra.features.sign_in.oidc.signatures import parse_token
-from orchestra.features.sign_in.oidc.steps import Step, Target
+from orchestra.features.sign_in.control import steps
+from orchestra.features.sign_in.control.client import ClientRefused, GrantRefused, post
+from orchestra.features.sign_in.control.steps import Step, Target
+from orchestra.security.access.oidc import user_info
+from orchestra.security.access.oidc.discovery import Product
+from orchestra.security.access.oidc.fetching import Json, ProviderError, Purpose, text_in
+from orchestra.security.access.oidc.provider import Provider, VerifiedToken
+from orchestra.security.access.oidc.signatures import parse_token
 
 log = get_logger("access")
 
