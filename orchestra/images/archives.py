@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
 
 from orchestra.base.system.portability import open_to_read
-from orchestra.features.registry.building.programs import first_bytes_of
 from orchestra.images.oci import media_types
 from orchestra.images.oci.digests import digest_of
 from orchestra.images.oci.documents import load_object, member, members
@@ -193,8 +192,9 @@ def _read_docker_archive(files: dict[str, Path]) -> list[NamedImage]:
     @cache
     def layer(path: Path) -> Blob:
         with path.open("rb") as file:
+            magic_number = file.read(3)
+            file.seek(0)
             digest = f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
-        magic_number = first_bytes_of(path)[:3]
         media_type = _LAYER_TYPES.get(magic_number, media_types.OCI_LAYER)
         return Blob(Descriptor(media_type, digest, path.stat().st_size), path)
 

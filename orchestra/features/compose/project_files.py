@@ -12,10 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from orchestra.base.errors import OrchestraError
-from orchestra.features.backups.model.folders import is_system_path
 from orchestra.objects.pods.isolation import COMPOSE_FILES_ORIGIN
 from orchestra.objects.pods.start_order import PROJECT_LABEL
-from orchestra.objects.volumes.host_paths import can_hold_data
+from orchestra.objects.volumes.host_paths import can_hold_data, is_system_path
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import SmallFile
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from orchestra.features.ingress.model.https import is_private_host
 from orchestra.objects.exposure.nodes import NodePlace, PublicAddress
 from orchestra.objects.exposure.verdicts import Default
 from orchestra.objects.network.gateways import MANAGED_BY, MANAGER
+from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.published_ports import publishes_ports
 from orchestra.objects.network.sites import is_public
 from orchestra.objects.pods.static_pods import PROXY

@@ -1,7 +1,7 @@
 """Reads where the bind mounts of a Compose project are, from the ConfigMap that `compose down` keeps."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from orchestra.objects.pods.start_order import PROJECT_LABEL
@@ -69,3 +69,10 @@ def project_paths(config_map: core.ConfigMap) -> list[ProjectPath]:
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
         return []
     return found
+
+
+def title_in_project(pod: core.Pod, path: str, config_maps: Iterable[core.ConfigMap]) -> str:
+    """Returns a pod's host path as its Compose file has it, such as `./data`, or else the path itself."""
+    wanted = (pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL, ""), path)
+    known = (each for config_map in config_maps for each in project_paths(config_map))
+    return next((each.source for each in known if (each.namespace, each.project, each.path) == wanted), path)

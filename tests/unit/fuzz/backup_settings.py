@@ -5,9 +5,10 @@ from contextlib import suppress
 from orchestra.base.errors import BadRequest
 from orchestra.features.backups.control.restic.layout import volume_repository
 from orchestra.features.backups.model.dumps import command_of
-from orchestra.features.backups.model.folders import LOCATIONS_KEY, PROJECT_LABEL
 from orchestra.features.backups.model.inventory import data_sources
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes import backups
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY
 from orchestra.pb import core
 
 SEEDS = [

@@ -12,8 +12,8 @@ from typing import Final
 from dns.rcode import Rcode
 from dns.rdatatype import RdataType
 
-from orchestra.features.ingress.model.https import is_private_host
 from orchestra.linux.ip import Ip
+from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.sites import is_dns_name, is_private
 from orchestra_agent.network.dns.messages import DnsAnswer, DnsQuestion, Name, parse_name
 from orchestra_agent.network.exposure.clients import Clients

@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable, Collection
 from orchestra.api.grpc.members import Members
 from orchestra.apiserver import ObjectStore
 from orchestra.base.errors import BadRequest, NotFound, Unavailable
-from orchestra.features.vpn.control.records import VpnRecords
 from orchestra.objects.kinds import NODE, SECRET
 from orchestra.objects.network.session_keys import KEY_BYTES, SESSION_KEYS_KEY, read_session_keys
 from orchestra.objects.nodes import is_marked_as_master
@@ -19,10 +18,12 @@ from orchestra.pb import access_v1_pb2 as pb
 from orchestra.pb import api_v1_pb2 as api
 from orchestra.pb import core
 from orchestra.pb.trust_v1_pb2 import Credential, Keyring, Trust
+from orchestra.pb.vpn_v1_pb2 import Gateway
 from orchestra.security.access.authn.credentials import JOIN_TOKENS, CredentialManager
 from orchestra.security.access.authn.user_revocation import revoke_user
 from orchestra.security.access.filters.gate import Gate
 from orchestra.security.access.keyring import trust as trusts
+from orchestra.security.access.keyring.store_layout import VPN_GATEWAY_ID
 from orchestra.security.auth.serving_names import canonical_set
 
 
@@ -75,9 +76,10 @@ class Revoker:
 
     def _affected_gateway(self, removed: Collection[Credential], unready: Collection[str]) -> str:
         """Returns the VPN gateway's node if it is revoked, or cannot learn that clients were removed."""
-        gateway = VpnRecords(self._cache).gateway()
-        if gateway is None:
+        record = self._cache.by_id.get(VPN_GATEWAY_ID)
+        if record is None:
             return ""
+        gateway = Gateway.FromString(record.vpn)
         is_revoked = any((each.type, each.name) == (Credential.NODE, gateway.node) for each in removed)
         has_lost_clients = any(each.type == Credential.VPN_CLIENT for each in removed)
         return gateway.node if is_revoked or (has_lost_clients and gateway.node in unready) else ""

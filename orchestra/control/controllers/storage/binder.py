@@ -254,7 +254,7 @@ class BinderReconciler:
 def _access_of(volume: storage.PersistentVolume | None, pods: Iterable[core.Pod]) -> str:
     if volume is None or volumes.is_provisioned(volume):
         return ""
-    from orchestra.features.backups.model.claim_sources import access_of
+    from orchestra.objects.volumes.access import access_of
 
     return access_of(volume, pods)
 

@@ -23,7 +23,6 @@ from orchestra.control.controllers.plans.ownership import controller_of
 from orchestra.control.controllers.plans.pods import is_active, is_finished
 from orchestra.control.controllers.storage.plans import missing_data as plans
 from orchestra.control.controllers.storage.plans.data_placement import NodeData, new_nodes
-from orchestra.features.backups.model import folders
 from orchestra.features.volume_copies.control.inputs import WhyUnplaced
 from orchestra.informers import BY_NODE, Informer, latest
 from orchestra.informers.folder_caches import FolderCaches, change_records
@@ -49,6 +48,7 @@ from orchestra.objects.volumes.copies import read_copies
 from orchestra.objects.volumes.folder_records import RECORDS, FolderRecord
 from orchestra.objects.volumes.folder_uses import CLAIM_PREFIX, CRON_JOB_PREFIX, FolderUse
 from orchestra.objects.volumes.host_paths import host_path_of
+from orchestra.objects.volumes.project_paths import title_in_project
 from orchestra.pb import core, storage
 
 # While data is missing, no event tells of a change of the backups, or of room on the node that has the data.
@@ -286,7 +286,7 @@ class MissingDataReconciler:
                 namespace, record, folder_records.approved(record, folder_records.START_EMPTY)
             )
         else:
-            title = record.claim or folders.title_in_project(
+            title = record.claim or title_in_project(
                 waiting[0][0], record.path, self._caches.config_maps.list(namespace)
             )
             has_node = self._nodes.get("", record.node) is not None

@@ -13,9 +13,9 @@ from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.grpc.security.rules import rules_for
 from orchestra.api.grpc.server import GrpcApi
 from orchestra.api.rest.calls import RestCall
+from orchestra.api.rest.messages import fill_request, json_reply
 from orchestra.api.rest.routes import Routes
 from orchestra.features.backups.api.ledger import BACKUP_LEDGER, RECOVERY
-from orchestra.features.diagnosis.api.rest import fill_request, json_reply
 from orchestra.pb import ledger_v1_pb2 as ledger
 from orchestra.pb import recovery_v1_pb2 as pb
 from orchestra.security.access.calls import CALLER

@@ -9,12 +9,19 @@ from orchestra.base.errors import OrchestraError
 from orchestra.control.controllers.storage.plans.data_placement import NodeData
 from orchestra.features.backups.control.namespace_copy import pod_spec_of
 from orchestra.features.backups.control.stored_objects import SavedObject
-from orchestra.features.backups.model.folders import LOCATIONS_KEY, PROJECT_LABEL, is_system_path
 from orchestra.objects.generic.templates import template_of
 from orchestra.objects.kinds.served import ParsedObject
 from orchestra.objects.pods.placement import is_stranded, named_nodes, replace_lost_nodes
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes.backups import SKIP_PATHS, entries_of, settings_of
-from orchestra.objects.volumes.host_paths import host_path_of, is_within, mounts_of_volume, normalized
+from orchestra.objects.volumes.host_paths import (
+    host_path_of,
+    is_system_path,
+    is_within,
+    mounts_of_volume,
+    normalized,
+)
+from orchestra.objects.volumes.project_paths import LOCATIONS_KEY
 from orchestra.pb import apps, core
 from orchestra.pb.copies_v1_pb2 import HostFolder
 

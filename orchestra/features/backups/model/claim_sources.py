@@ -10,12 +10,14 @@ from typing import Final
 
 from orchestra.features.backups.model import backup_choices
 from orchestra.features.backups.model.backup_choices import Choices
-from orchestra.features.backups.model.folders import OF_SYSTEM, UNKNOWN_NODE, KnownNodes, is_system_path
+from orchestra.features.backups.model.folders import OF_SYSTEM, UNKNOWN_NODE, KnownNodes
 from orchestra.objects import volumes
 from orchestra.objects.pods.placement import HOSTNAME_LABEL
 from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.volumes import backups, host_paths
+from orchestra.objects.volumes.access import writes_to
 from orchestra.objects.volumes.backups import DataSource, PodUse, SavedVolume
+from orchestra.objects.volumes.host_paths import is_system_path
 from orchestra.objects.volumes.pauses import MAX_PAUSE
 from orchestra.pb import apps, core, storage
 from orchestra.pb.copies_v1_pb2 import HostFolder
@@ -35,30 +37,6 @@ def is_mounted_storage(volume: storage.PersistentVolume) -> bool:
         return False
     is_on_device = host_paths.is_within(host_paths.normalized(source.local.path), "/dev")
     return source.HasField("nfs") or source.HasField("csi") or is_on_device
-
-
-def writes_to(pod: core.Pod, volume: core.Volume) -> bool:
-    source = volume.volumeSource
-    if source.persistentVolumeClaim.readOnly or source.nfs.readOnly or source.csi.readOnly:
-        return False
-    return bool(host_paths.writable_targets(pod.spec, volume.name))
-
-
-def access_of(volume: storage.PersistentVolume, pods: Iterable[core.Pod]) -> str:
-    """Returns the annotation ACCESS for a volume that is not provisioned, or "". `pods` name its claim."""
-    access = volume.metadata.annotations.get(volumes.ACCESS, "")
-    if access == volumes.WRITTEN:
-        return access
-    writes = [
-        writes_to(pod, each)
-        for pod in pods
-        if volumes.MOUNT_POD not in pod.metadata.labels
-        for each in pod.spec.volumes
-        if volumes.claim_name(pod, each) == volume.spec.claimRef.name
-    ]
-    if not writes:
-        return access
-    return volumes.WRITTEN if any(writes) else volumes.ONLY_READ
 
 
 def volume_sources(

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 from orchestra.base.errors import BadRequest
 from orchestra.base.units import NS_PER_SECOND
 from orchestra.features.backups.model.backup_choices import Choices, applications_of, why_left_out
-from orchestra.features.backups.model.folders import PROJECT_LABEL
 from orchestra.objects.pods.phases import FINISHED, PAUSED, STOPPED, requested_state
 from orchestra.objects.pods.readiness import is_ready
+from orchestra.objects.pods.start_order import PROJECT_LABEL
 from orchestra.objects.times import parse_duration_ns
 from orchestra.objects.volumes import backups
 from orchestra.objects.volumes.backups import DataSource, SavedVolume, settings_of

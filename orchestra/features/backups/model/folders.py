@@ -34,19 +34,9 @@ from orchestra.objects.volumes.host_paths import (
     normalized,
 )
 from orchestra.objects.volumes.pauses import MAX_PAUSE
-from orchestra.objects.volumes.project_paths import LOCATIONS_KEY, ProjectPath, project_paths
+from orchestra.objects.volumes.project_paths import ProjectPath, project_paths
 from orchestra.pb import core
 from orchestra.pb.copies_v1_pb2 import HostFolder
-
-__all__ = [
-    "LOCATIONS_KEY",
-    "PROJECT_LABEL",
-    "UNKNOWN_NODE",
-    "KnownNodes",
-    "folder_sources",
-    "is_system_path",
-    "title_in_project",
-]
 
 UNKNOWN_NODE: Final = "no pod mounts it, so its node is unknown"
 OF_SYSTEM: Final = "it belongs to the system"
@@ -146,13 +136,6 @@ def folder_sources(
         if not (source.left_out and is_noise):
             found.append(source)
     return found
-
-
-def title_in_project(pod: core.Pod, path: str, config_maps: Iterable[core.ConfigMap]) -> str:
-    """Returns a pod's host path as its Compose file has it, such as `./data`, or else the path itself."""
-    wanted = (pod.metadata.namespace, pod.metadata.labels.get(PROJECT_LABEL, ""), path)
-    known = (each for config_map in config_maps for each in project_paths(config_map))
-    return next((each.source for each in known if (each.namespace, each.project, each.path) == wanted), path)
 
 
 def _per_node_places(by_place: Mapping[_Place, Sequence[_Mount]]) -> set[_Place]:

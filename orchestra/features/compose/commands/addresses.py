@@ -9,6 +9,7 @@ from orchestra.features.compose.conversion import SERVICE_LABEL, Target
 from orchestra.features.ingress.model import exposing, https
 from orchestra.features.published_ports.commands import port_lines
 from orchestra.objects.kinds import INGRESS, SERVICE
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.pb import networking
 
 _ROUTE_SECONDS: Final = 10.0
@@ -47,7 +48,7 @@ async def _check_route(
     if check.why_not:
         return f"warning: {url} does not answer yet: {check.why_not}. See `orchestra why {url}`"
     remarks = []
-    if not (is_local and https.is_in_domain(route.host, "localhost")):
+    if not (is_local and is_in_domain(route.host, "localhost")):
         address = "this machine" if check.addresses[0].startswith("127.") else check.addresses[0]
         remarks.append(f"once that name points to {address}")
     if exposing.issuer_of(ingress, route.host) == https.CLUSTER:

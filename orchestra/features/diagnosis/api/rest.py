@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterable
 from contextlib import aclosing
 from functools import lru_cache, partial
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
@@ -16,26 +16,21 @@ from orchestra.aio.long_work import compute_in_thread_if
 from orchestra.aio.rpc.web import HttpResponse
 from orchestra.api.rest import formats
 from orchestra.api.rest.calls import WRITE_TIMEOUT_SECONDS, RestCall
+from orchestra.api.rest.messages import HEADERS, LARGE_REPLY_BYTES, fill_request, json_of, json_reply
 from orchestra.api.rest.pods.websockets import is_websocket
 from orchestra.api.rest.routes import Routes
 from orchestra.api.rest.status import failure_status
 from orchestra.api.rest.watching import Send, over_websocket
-from orchestra.base.errors import ApiError, BadRequest
+from orchestra.base.errors import ApiError
 from orchestra.features.diagnosis.api.service import Insight
 from orchestra.features.mesh.api import READ_MESH, SitesService
 from orchestra.features.mesh.model.status import mesh_data
-from orchestra.objects.query_parameters import Query
 from orchestra.pb import insight_v1_pb2 as pb
 from orchestra.pb import sites_v1_pb2 as sites_pb
 from orchestra.security.access.calls import CALLER
 
-M = TypeVar("M", bound=Message)
-
-_HEADERS: Final = (("content-type", formats.JSON), ("cache-control", "no-store"))
-# Overview updates and other replies that exceed these sizes as protobuf are converted to JSON in a thread, so
-# that they do not block the event loop.
+# As LARGE_REPLY_BYTES, for an update of the overview.
 _LARGE_UPDATE_BYTES: Final = 32 << 10
-_LARGE_REPLY_BYTES: Final = 8 << 10
 
 
 def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
@@ -63,10 +58,8 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
         await CALLER.get().require(READ_MESH)
         status = await sites.Status(sites_pb.StatusRequest(), None)
         encode = partial(_mesh_json, status)
-        is_large = status.ByteSize() > _LARGE_REPLY_BYTES
-        return HttpResponse(
-            200, _HEADERS, await compute_in_thread_if(is_large, encode, queue_name="encoding")
-        )
+        is_large = status.ByteSize() > LARGE_REPLY_BYTES
+        return HttpResponse(200, HEADERS, await compute_in_thread_if(is_large, encode, queue_name="encoding"))
 
     async def overview(call: RestCall) -> None:
         request = fill_request(pb.OverviewRequest(), call.query)
@@ -88,7 +81,7 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
 
         async def write(lines: Iterable[bytes]) -> None:
             if not call.request.has_begun:
-                await call.request.begin(200, _HEADERS)
+                await call.request.begin(200, HEADERS)
             await call.request.write(b"".join(lines), WRITE_TIMEOUT_SECONDS)
 
         if is_websocket(call.request):
@@ -108,60 +101,26 @@ def add_insight(routes: Routes, insight: Insight, sites: SitesService) -> None:
     routes.add_non_resource("/insight/v1/mesh", mesh, checks_rights=True)
 
 
-def fill_request(request: M, query: Query) -> M:
-    """Fills a request message from query parameters, and returns it. Raises: BadRequest.
-
-    A parameter has the name of a field, such as `namespace`, or a dotted path, such as `nodes.limit`.
-    """
-    # Imported on first use, because only the dashboard's requests need it.
-    from google.protobuf import json_format
-
-    try:
-        return json_format.ParseDict(_fields(request, query, ""), request)
-    except json_format.ParseError as error:
-        raise BadRequest(f"a parameter is not valid: {str(error)[:200]}") from None
-
-
-def _fields(message: Message, query: Query, prefix: str) -> dict[str, object]:
-    values: dict[str, object] = {}
-    for field in message.DESCRIPTOR.fields:
-        name = prefix + field.name
-        if field.message_type is not None:
-            if inner := _fields(getattr(message, field.name), query, f"{name}."):
-                values[field.name] = inner
-        elif field.type == field.TYPE_BOOL:
-            values[field.name] = query.flag(name)
-        elif text := query.text(name):
-            values[field.name] = text
-    return values
-
-
-def _json(message: Message) -> bytes:
-    from google.protobuf import json_format
-
-    return json.dumps(json_format.MessageToDict(message), separators=(",", ":")).encode()
-
-
 def _mesh_json(status: sites_pb.MeshStatus) -> bytes:
     return json.dumps(mesh_data(status), separators=(",", ":")).encode()
 
 
-def _json_with_cached_items(message: Message, field: str, json_of: Callable[[bytes], bytes]) -> bytes:
-    """Encodes a message as JSON, using the cached function `json_of` for each item of the repeated `field`.
+def _json_with_cached_items(message: Message, field: str, item_json: Callable[[bytes], bytes]) -> bytes:
+    """Encodes a message as JSON, using the cached function `item_json` for each item of the repeated `field`.
 
     It clears `field` in the message, encodes the rest, and appends a comma and the items. So the rest must
     not be empty, or the result would be the invalid JSON `{,...}`.
     """
-    items = b",".join([json_of(each.SerializeToString()) for each in getattr(message, field)])
+    items = b",".join([item_json(each.SerializeToString()) for each in getattr(message, field)])
     message.ClearField(field)
-    return b'%b,"%b":[%b]}' % (_json(message)[:-1], field.encode(), items) if items else _json(message)
+    return b'%b,"%b":[%b]}' % (json_of(message)[:-1], field.encode(), items) if items else json_of(message)
 
 
 # A changed card has mostly the same pods as before, and all open dashboards get the same cards and often the
 # same updates. So the JSON of pods, of cards and of updates is cached. The three caches take about 2 MB.
 @lru_cache(maxsize=4096)
 def _pod_json(pod: bytes) -> bytes:
-    return _json(pb.Pod.FromString(pod))
+    return json_of(pb.Pod.FromString(pod))
 
 
 @lru_cache(maxsize=64)
@@ -172,10 +131,3 @@ def _card_json(card: bytes) -> bytes:
 @lru_cache(maxsize=4)
 def _update_line(update: bytes) -> bytes:
     return _json_with_cached_items(pb.OverviewUpdate.FromString(update), "cards", _card_json) + b"\n"
-
-
-async def json_reply(message: Message) -> HttpResponse:
-    is_large = message.ByteSize() > _LARGE_REPLY_BYTES
-    return HttpResponse(
-        200, _HEADERS, await compute_in_thread_if(is_large, lambda: _json(message), queue_name="encoding")
-    )

@@ -20,6 +20,7 @@ from orchestra.features.ingress.model import https
 from orchestra.features.ingress.model.exposing import IngressRoute, failed_certificate, issuer_of, port_of
 from orchestra.objects.kinds import INGRESS
 from orchestra.objects.network.ingress_classes import class_of
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.objects.validation.addresses import ip_problem
 from orchestra.pb import networking
 
@@ -69,7 +70,7 @@ def advice_lines(
     has_failed = outcome.why_not == NO_CERTIFICATE and failed_certificate(ingress, host) is not None
     url = route._replace(has_tls=not has_failed).url(port_of(ingress, has_tls=not has_failed))
     yield f"{metadata.name} {'will answer' if outcome.why_not and not has_failed else 'answers'} at  {url}"
-    if not https.is_in_domain(host, "localhost"):
+    if not is_in_domain(host, "localhost"):
         target = _describe_dns_target(outcome.addresses, is_local=is_local, is_public=issuer == https.ACME)
         yield f"  The name has to point to {target}."
     elif not is_local:

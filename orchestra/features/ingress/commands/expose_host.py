@@ -32,6 +32,7 @@ from orchestra.objects.codec.zero_values import same
 from orchestra.objects.exposure.verdicts import EXPOSURE, PRIVATE
 from orchestra.objects.kinds import INGRESS, SERVICE, Kind, ObjectT, kind_of
 from orchestra.objects.network.ingress_classes import class_of
+from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.objects.network.sign_in import SIGN_IN, CannotProtect, read_sign_in
 from orchestra.objects.pods.network import long_running_ports
 from orchestra.pb import core, meta, networking
@@ -53,7 +54,7 @@ def parse_hosts_and_paths(hosts: Sequence[str], path: str, issuer: str) -> list[
         host, url_path = host_and_path(text)
         if url_path and path and url_path != parse_path_prefix(path):
             raise UsageError(f"--host has the path {url_path}, and --path says {path}: give one of them")
-        if issuer == https.ACME and https.is_private_host(host):
+        if issuer == https.ACME and is_private_host(host):
             raise UsageError(
                 f"no public authority certifies the private name {host}: leave out --certificate"
             )

@@ -25,6 +25,7 @@ from orchestra.objects.kinds.served import CustomKind
 from orchestra.objects.names import dns_subdomain
 from orchestra.objects.network import gateways
 from orchestra.objects.network.ingress_classes import OWN_CLASS
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.objects.printers.ages import human_duration
 from orchestra.objects.times import format_micros
 from orchestra.pb import meta, networking
@@ -128,7 +129,7 @@ async def _permit_domains(session: Session) -> int:
     key = secret.data["tls.key"]
     domains = local_ca.permitted_domains(secret.data["tls.crt"], key)
     new_domains = [
-        each for each in session.arguments if not any(https.is_in_domain(each, parent) for parent in domains)
+        each for each in session.arguments if not any(is_in_domain(each, parent) for parent in domains)
     ]
     if new_domains:
         secret.data["tls.crt"] = local_ca.root_certificate(key, [*domains, *new_domains])

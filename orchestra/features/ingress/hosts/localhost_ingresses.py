@@ -21,9 +21,9 @@ from orchestra.features.ingress.model.exposing import (
     routes_of,
     web_ports,
 )
-from orchestra.features.ingress.model.https import is_in_domain
 from orchestra.objects.kinds import INGRESS, INGRESS_CLASS
 from orchestra.objects.network.ingress_classes import OWN_CLASS, class_of, served_names
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.pb import core, networking
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from orchestra.features.ingress.model import https
+from orchestra.objects.network.private_hosts import is_private_host
 from orchestra.pb import core, networking
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ def issuer_of(ingress: networking.Ingress, host: str) -> str:
     """
     requested = ingress.metadata.annotations.get(https.CERTIFICATE, "")
     if requested == https.AUTO:
-        return https.CLUSTER if https.is_private_host(host) else https.ACME
+        return https.CLUSTER if is_private_host(host) else https.ACME
     return requested
 
 

@@ -34,21 +34,6 @@ PLACEHOLDER_HOST: Final = "ingress.invalid"
 # The type of the Secrets in kube-system that describe DNS zones.
 DNS_ZONE_SECRET_TYPE: Final = "orchestra.dev/dns-zone"
 
-# No public authority certifies a name in these domains. Sources: RFC 6761, 6762 and 8375, and ICANN, which
-# has reserved "internal" and does not delegate "home" and "corp". Routers use "lan" and "localdomain".
-PRIVATE_DOMAINS: Final = (
-    "localhost",
-    "local",
-    "localdomain",
-    "lan",
-    "home",
-    "home.arpa",
-    "corp",
-    "internal",
-    "test",
-    "example",
-)
-
 
 def is_for_cert_manager(annotations: Iterable[str]) -> bool:
     """Whether an object has one of cert-manager's annotations."""
@@ -66,11 +51,6 @@ def requested_issuer(annotations: Mapping[str, str]) -> str:
     return "" if value == "none" or is_for_cert_manager(annotations) else value
 
 
-def is_in_domain(host: str, domain: str) -> bool:
-    """Whether a host, which may be a wildcard, is the domain itself or below it."""
-    return host == domain or host.endswith(f".{domain}")
-
-
 def is_covered_by_wildcard(host: str, names: Collection[str]) -> bool:
     """Whether `names` has the wildcard that matches a host, as *.example.org matches www.example.org."""
     return not host.startswith("*.") and f"*.{host.partition('.')[2]}" in names
@@ -79,11 +59,6 @@ def is_covered_by_wildcard(host: str, names: Collection[str]) -> bool:
 def without_covered_hosts(hosts: Collection[str]) -> tuple[str, ...]:
     """Leaves out the hosts that a wildcard among them matches. Let's Encrypt refuses an order with both."""
     return tuple(host for host in hosts if not is_covered_by_wildcard(host, hosts))
-
-
-def is_private_host(host: str) -> bool:
-    """Whether a lower-case host name is private: it is in one of PRIVATE_DOMAINS, or has a single label."""
-    return "." not in host or any(is_in_domain(host, domain) for domain in PRIVATE_DOMAINS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,7 +43,7 @@ _INSPECTED_BYTES_MAX: Final = 4096
 _NON_LINUX_MAGIC: Final = (b"MZ", b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")
 
 
-def first_bytes_of(file: Path) -> bytes:
+def _first_bytes_of(file: Path) -> bytes:
     """Returns the first bytes of a file, which identify its format."""
     with file.open("rb") as opened:
         return opened.read(_HEADER_BYTES)
@@ -51,12 +51,12 @@ def first_bytes_of(file: Path) -> bytes:
 
 def is_program(file: Path) -> bool:
     """Whether a file is a script, or a binary for any operating system."""
-    return file.suffix == ".py" or first_bytes_of(file).startswith((b"\x7fELF", b"#!", *_NON_LINUX_MAGIC))
+    return file.suffix == ".py" or _first_bytes_of(file).startswith((b"\x7fELF", b"#!", *_NON_LINUX_MAGIC))
 
 
 def platform_of_program(file: Path) -> Platform | None:
     """Returns the platform that a binary is built for, or None for a script. Raises: BuildError."""
-    header = first_bytes_of(file).ljust(_HEADER_BYTES, b"\0")
+    header = _first_bytes_of(file).ljust(_HEADER_BYTES, b"\0")
     if header.startswith(_NON_LINUX_MAGIC):
         raise BuildError(f"{file} is a program for Windows or macOS: build it for Linux")
     if not header.startswith(b"\x7fELF"):

@@ -4,9 +4,6 @@ A master gets its providers from its `--oidc-*` flags or its `--authentication-c
 does, and from the cluster-wide setting that `orchestra sign-in enable` stores. This package is imported only
 if there is a provider.
 
-    flows.py           the client side of signing in: authorization code flow, device flow and refresh
-    steps.py           the scopes and the prompt of a request in the code flow, and when another one follows
-    client.py          requests with the client's ID and secret
     user_info.py       appends claims from the UserInfo endpoint to an ID token
     discovery.py       reads a discovery document
     provider.py        one provider: its discovery document, its cached keys, and the verification of a token

@@ -58,7 +58,8 @@ class ProviderSettings:
     source: str = ""
     # With this, masters authenticate at the provider's token endpoint. It is "" for a public client.
     client_secret: str = field(default="", repr=False)
-    # The scopes to request when a user signs in. If it is empty, `features/sign_in/control/steps.py` chooses them.
+    # The scopes to request when a user signs in. If it is empty, `features/sign_in/control/steps.py` chooses
+    # them.
     scopes: tuple[str, ...] = ()
     # Whether tokens may name users and groups that begin with "system:", such as system:masters.
     allows_system_names: bool = True

@@ -12,12 +12,12 @@ from typing import Final, NamedTuple
 from orchestra.aio.waiting import cancel_and_forget, run_to_completion
 from orchestra.apiserver import ObjectStore, WriteOptions
 from orchestra.base.errors import BadRequest, NotFound, PreconditionFailed
-from orchestra.features.backups.model.claim_sources import writes_to
 from orchestra.features.backups.model.inventory import WORKLOAD_KINDS, first_pods
 from orchestra.objects import volumes
 from orchestra.objects.kinds import EVENT, POD
 from orchestra.objects.pods.phases import AUTO_REMOVE, FINISHED, STATE_PREFIX, STOPPED
 from orchestra.objects.volumes import MOUNT_POD
+from orchestra.objects.volumes.access import writes_to
 from orchestra.pb import core, meta
 
 POLL_SECONDS: Final = 0.5

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from orchestra.features.ingress.model import https
 from orchestra.objects.names import dns_subdomain
+from orchestra.objects.network.private_hosts import is_in_domain, is_private_host
 from orchestra.pb import networking
 
 # Let's Encrypt's limit for one certificate.
@@ -142,7 +143,7 @@ def resolve_issuer(requested: str, hosts: Iterable[str]) -> str:
     """Resolves "auto": to "cluster" if all hosts are private names, and otherwise to "acme"."""
     if requested != https.AUTO:
         return requested
-    return https.CLUSTER if all(map(https.is_private_host, hosts)) else https.ACME
+    return https.CLUSTER if all(map(is_private_host, hosts)) else https.ACME
 
 
 def why_not_issuable(host: str, domains: Sequence[str] | None, why_no_zone: str = "") -> str:
@@ -162,7 +163,7 @@ def why_not_issuable(host: str, domains: Sequence[str] | None, why_no_zone: str 
         return ""
     if base != host and "." not in base:
         return f"clients refuse a wildcard directly below a top-level domain: use *.apps.{base}, not {host}"
-    if not any(https.is_in_domain(host, domain) for domain in domains):
+    if not any(is_in_domain(host, domain) for domain in domains):
         return (
             f"the cluster's authority may not certify {host}: use a name such as {base.partition('.')[0]}"
             f".internal, or have an administrator run `orchestra certificate permit {base}`"

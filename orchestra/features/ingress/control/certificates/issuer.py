@@ -39,16 +39,9 @@ from orchestra.features.ingress.control.certificates.dns01.solver import DnsSolv
 from orchestra.features.ingress.control.certificates.plan import CurrentCertificate, WantedCertificate
 from orchestra.features.ingress.control.certificates.requesters import RequesterIndex, SecretKey
 from orchestra.features.ingress.control.context import Edge
-from orchestra.features.ingress.model.https import (
-    ACME,
-    AUTHORITY_SECRET,
-    AUTO,
-    CLUSTER,
-    CertificateStatus,
-    is_in_domain,
-    is_private_host,
-)
+from orchestra.features.ingress.model.https import ACME, AUTHORITY_SECRET, AUTO, CLUSTER, CertificateStatus
 from orchestra.informers import latest
+from orchestra.objects.network.private_hosts import is_in_domain, is_private_host
 from orchestra.pb import core
 from orchestra.security.auth.default_roles import SYSTEM_NAMESPACE
 from orchestra.security.pki import local_ca

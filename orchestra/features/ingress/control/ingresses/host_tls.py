@@ -7,8 +7,8 @@ from typing import Final
 
 from orchestra.features.ingress.control.ingresses.redirects import UnrankedRule
 from orchestra.features.ingress.model.annotations.settings import IngressSettings
-from orchestra.features.ingress.model.https import is_in_domain
 from orchestra.objects.copying import copy_of
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.pb import routes_v1_pb2 as routes
 
 _HSTS: Final = "Strict-Transport-Security"

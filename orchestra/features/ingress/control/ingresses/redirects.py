@@ -9,9 +9,10 @@ from urllib.parse import unquote
 from orchestra.features.ingress.control.ingresses.paths import PathKind
 from orchestra.features.ingress.control.route_table import Precedence, RankedRule, Tier, rank_rule
 from orchestra.features.ingress.model.annotations.settings import IngressSettings
-from orchestra.features.ingress.model.https import ACME_CHALLENGE_PATH, is_in_domain
+from orchestra.features.ingress.model.https import ACME_CHALLENGE_PATH
 from orchestra.features.ingress.model.route_templates import literal_template
 from orchestra.objects.copying import copy_of
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.pb import networking
 from orchestra.pb import routes_v1_pb2 as routes
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from orchestra.features.ingress.model.dns01 import dns_providers
-from orchestra.features.ingress.model.https import is_in_domain
 from orchestra.objects.names import dns_subdomain
+from orchestra.objects.network.private_hosts import is_in_domain
 from orchestra.objects.syntax.encodings import decode_text
 from orchestra.objects.syntax.tree import Unreadable
 

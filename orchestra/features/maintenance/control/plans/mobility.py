@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from orchestra.base.errors import BadRequest
-from orchestra.features.backups.model.folders import is_system_path
 from orchestra.features.drbd.control import placement
 from orchestra.features.maintenance.control.plans.model import (
     ClusterObserved,
@@ -21,6 +20,7 @@ from orchestra.objects.policies import budgets
 from orchestra.objects.volumes import drbd, host_paths
 from orchestra.objects.volumes.drbd_readiness import claim_text
 from orchestra.objects.volumes.failover_readiness import claim_of
+from orchestra.objects.volumes.host_paths import is_system_path
 from orchestra.objects.volumes.matching import is_reachable
 from orchestra.objects.workloads.replacements import owner_of, why_not_replaced
 from orchestra.pb import core

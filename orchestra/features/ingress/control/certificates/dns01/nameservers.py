@@ -26,7 +26,7 @@ from dns.rdatatype import RdataType
 
 from orchestra.features.ingress.control.certificates.dns01.contract import DnsError
 from orchestra.features.ingress.model.dns01.dns_zones import parse_server
-from orchestra.features.ingress.model.https import is_in_domain
+from orchestra.objects.network.private_hosts import is_in_domain
 
 _QUERY_SECONDS: Final = 2
 # After this time, an operation sends no further query, and treats the remaining servers as unreachable.
