@@ -1,12 +1,13 @@
 """The definition of a command of the `orchestra` command line, and the formatting of its help.
 
-Each verb's module lists its commands in a tuple `COMMANDS`, where `main.py` looks them up.
+Each verb's module lists its commands in a tuple `COMMANDS`, where `table.py` looks them up.
 """
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any, NamedTuple
 
-from orchestra.cli.flags import GLOBAL_FLAGS, Flag
+from orchestra.base.errors import UsageError
+from orchestra.cli.flags import GLOBAL_FLAGS, Flag, split_verb
 from orchestra.cli.session import Session
 
 
@@ -69,6 +70,34 @@ class Command(NamedTuple):
         parts.append(f"Usage:\n  orchestra {self.name} {self.usage or '[options]'}")
         parts.append('Use "orchestra options" for the global options, which go with every command.')
         return "\n\n".join(parts) + "\n"
+
+
+def find_subcommand(command: Command, rest: list[str]) -> tuple[Command, list[str]]:
+    """Returns the subcommand named in `rest`, or else the command itself, and the other arguments."""
+    if command.normalize_arguments is not None:
+        rest = command.normalize_arguments(command, rest)
+    while command.commands:
+        word, remaining = split_verb((*_all_flags(command), *GLOBAL_FLAGS), rest)
+        found = next((sub for sub in command.commands if word and sub.name == f"{command.name} {word}"), None)
+        if found is None:
+            if word and not {"-h", "--help"}.intersection(rest):
+                known = [sub.name.rpartition(" ")[2] for sub in command.commands]
+                raise unknown_command(word, known, command.name)
+            break
+        command = found
+        rest = remaining
+    return command, rest
+
+
+def _all_flags(command: Command) -> list[Flag]:
+    """Returns the flags of a command and of its subcommands. Any of them may precede a subcommand's name."""
+    return [*command.flags, *(flag for sub in command.commands for flag in _all_flags(sub))]
+
+
+def unknown_command(word: str, known: Iterable[str], parent: str = "") -> UsageError:
+    from orchestra.cli.unknown_commands import unknown_command_message
+
+    return UsageError(unknown_command_message(word, known, parent))
 
 
 def _flag_help(flags: Sequence[Flag]) -> str:

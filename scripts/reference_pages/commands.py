@@ -13,7 +13,7 @@ from orchestra.cli.common_flags import split_common
 from orchestra.cli.daemons import agent, master_flags
 from orchestra.cli.daemons.flag_sources import FORBIDDEN_KEYS
 from orchestra.cli.flags import GLOBAL_FLAGS, Flag
-from orchestra.cli.main import GROUPS, VERBS, find_command
+from orchestra.cli.table import GROUPS, VERBS, find_command
 from orchestra.hosts.services.layout import FLAG_VARIABLE_PREFIXES
 from scripts.reference_pages.markdown import code, escaped, page, table
 
@@ -35,12 +35,8 @@ def commands_page() -> str:
         "Where the column Default is empty and the text names no default, a switch is off, a number or a\n"
         "duration is 0, and any other flag is unset.",
     ]
-    for group in GROUPS:
-        rows = [
-            (f"[`{verb}`](#orchestra-{verb})", escaped(summary))
-            for verb, (_, verb_group, summary) in VERBS.items()
-            if verb_group == group
-        ]
+    for group, verbs in GROUPS.items():
+        rows = [(f"[`{verb}`](#orchestra-{verb})", escaped(summary)) for verb, summary in verbs.items()]
         blocks.append(table((group.capitalize(), "Purpose"), rows))
     global_flags = sorted(GLOBAL_FLAGS, key=lambda flag: flag.name)
     blocks += ["## Global flags", "Every command takes these flags.", _flag_table(global_flags)]

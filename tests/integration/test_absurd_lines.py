@@ -1,7 +1,6 @@
 """Gives every flag of every verb invalid values: the error must name the mistake, and never be a crash."""
 
 import asyncio
-import importlib
 import io
 import random
 from collections.abc import Iterator
@@ -91,9 +90,7 @@ def commands(verb: str) -> Iterator[Command]:
         for sub in command.commands:
             yield from inside(sub)
 
-    for command in importlib.import_module(f"orchestra.{main.VERBS[verb][0]}").COMMANDS:
-        if command.name == verb:
-            yield from inside(command)
+    yield from inside(main.find_command([verb])[0])
 
 
 def line_of(command: Command) -> str:

@@ -8,7 +8,8 @@
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from orchestra.base.errors import OrchestraError, UsageError
 from orchestra.cli.command import Command
@@ -16,6 +17,8 @@ from orchestra.cli.flags import GLOBAL_FLAGS, Flag, parse
 from orchestra.cli.session import Session
 from orchestra.objects.kinds import KINDS, NAMESPACE, NODE, POD, Kind, kind_named
 from orchestra.objects.kinds.served import served_named
+
+_FindCommand = Callable[[Sequence[str]], tuple[Command, list[str]]]
 
 # The time limit of each API request. It is short, because the user is waiting after pressing Tab.
 _TIMEOUT_SECONDS = 1.0
@@ -147,22 +150,22 @@ async def _print_script(session: Session) -> int:
     return 0
 
 
-async def _print_completions(session: Session) -> int:
-    for line in await _completions_for(session, session.trailing_arguments or [""]):
+async def _print_completions(verbs: Mapping[str, str], find_command: _FindCommand, session: Session) -> int:
+    for line in await _completions_for(verbs, find_command, session, session.trailing_arguments or [""]):
         session.print_line(line)
     return 0
 
 
-async def _completions_for(session: Session, words: Sequence[str]) -> list[str]:
+async def _completions_for(
+    verbs: Mapping[str, str], find_command: _FindCommand, session: Session, words: Sequence[str]
+) -> list[str]:
     """Returns the completions of the last word, each with an optional tab and description."""
-    from orchestra.cli.main import VERBS, find_command
-
     *before, current = words
     arguments = [word for word in before if not word.startswith("-")]
     if not arguments:
         if current.startswith("-"):
             return _complete_flag_names(GLOBAL_FLAGS, current)
-        return [f"{verb}\t{summary}" for verb, (_, _, summary) in VERBS.items() if verb.startswith(current)]
+        return [f"{verb}\t{summary}" for verb, summary in verbs.items() if verb.startswith(current)]
     try:
         command, words_without_verb = find_command(before)
     except (OrchestraError, ImportError):
@@ -313,25 +316,27 @@ async def _complete_object_names(session: Session, kind: Kind, prefix: str, name
     return [obj.metadata.name for obj in answer.items if obj.metadata.name.startswith(prefix)]
 
 
-COMMANDS = (
-    Command(
-        name="completion",
-        summary="Print the shell completion code.",
-        usage="(bash | zsh | fish | powershell)",
-        flags=(),
-        examples="""
-        # In the current shell, or permanently in ~/.bashrc
-        source <(orchestra completion bash)
-        # In PowerShell, or permanently in its $PROFILE
-        orchestra completion powershell | Out-String | Invoke-Expression
-        """,
-        run=_print_script,
-    ),
-    Command(
-        name="__complete",
-        summary="Print completions, for the completion scripts.",
-        usage="-- WORD...",
-        run=_print_completions,
-        takes_command=True,
-    ),
-)
+def commands(verbs: Mapping[str, str], find_command: _FindCommand) -> tuple[Command, ...]:
+    """Returns both commands. `verbs` has the summary of each verb."""
+    return (
+        Command(
+            name="completion",
+            summary="Print the shell completion code.",
+            usage="(bash | zsh | fish | powershell)",
+            flags=(),
+            examples="""
+            # In the current shell, or permanently in ~/.bashrc
+            source <(orchestra completion bash)
+            # In PowerShell, or permanently in its $PROFILE
+            orchestra completion powershell | Out-String | Invoke-Expression
+            """,
+            run=_print_script,
+        ),
+        Command(
+            name="__complete",
+            summary="Print completions, for the completion scripts.",
+            usage="-- WORD...",
+            run=partial(_print_completions, verbs, find_command),
+            takes_command=True,
+        ),
+    )

@@ -1,6 +1,5 @@
 """Help, wrong command lines, exit codes, and commands that need no master."""
 
-import importlib
 import io
 import json
 import os
@@ -22,7 +21,7 @@ from orchestra.base.errors import (
     not_found,
 )
 from orchestra.cli.errors import format_error
-from orchestra.cli.main import VERBS, main, run
+from orchestra.cli.main import VERBS, find_command, main, run
 from orchestra.cli.standard_output import ByteWriter
 
 REQUESTS = [verb for verb in VERBS if verb not in ("up", "master", "agent")]
@@ -147,9 +146,8 @@ async def test_help_names_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_every_verb_is_in_its_module() -> None:
-    for verb, (module, _, _) in VERBS.items():
-        commands = importlib.import_module(f"orchestra.{module}").COMMANDS
-        assert verb in [command.name for command in commands]
+    for verb in VERBS:
+        assert find_command([verb])[0].name == verb
 
 
 async def test_dry_runs_need_no_master(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
